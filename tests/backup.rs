@@ -14,12 +14,12 @@ use std::{
 use tempfile::TempDir;
 use tollgate::{
     backup::{
-        Moment,
+        PointInTime,
         archive::Archive,
         opened::{self, Contents},
         protocol::Request,
         restore::Restorable,
-        save::{self, Saved},
+        save::{self, BackupSummary},
         target::Directory,
     },
     os::clock,
@@ -66,7 +66,7 @@ fn add_tap(connection: &mut Connection, number: i64) {
 }
 
 /// A backup of which at most so many bytes arrive.
-fn back_up(node: &Node, target: &Path, keep_s: u64, bytes_max: u64) -> anyhow::Result<Saved> {
+fn back_up(node: &Node, target: &Path, keep_s: u64, bytes_max: u64) -> anyhow::Result<BackupSummary> {
     let address = node.http_address.into();
     let mut ask = |request: &Request| {
         let answer = http::post(&address, "/api/v1/admin/backup", &serde_json::to_vec(request)?)?;
@@ -331,7 +331,7 @@ fn a_moment_that_is_not_there_is_answered_with_all_that_are() {
     let second = back_up(&node, &target, 3600, u64::MAX).unwrap();
     node.stop();
     let refused = restore(&target, &directory.path().join("refused"), Some(1)).unwrap_err().to_string();
-    let ends = [&first, &second].map(|saved| format!(" to {}", Moment(saved.taken_us)));
+    let ends = [&first, &second].map(|saved| format!(" to {}", PointInTime(saved.taken_us)));
     assert!(ends.iter().all(|end| refused.contains(end)), "{ends:?} in {refused}");
     assert_eq!(refused.matches("from ").count(), 2, "{refused}");
 }

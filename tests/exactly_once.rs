@@ -9,10 +9,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 use tollgate_engine::{
-    call::{Arrival, Batch, Call, Form, PartitionId, ReplySink, Target},
+    call::{Arrival, Batch, Call, PayloadKind, PartitionId, ReplySink, Target},
     engine::Engine,
     failure::{FailedCall, Failure, FailureKind},
-    ingest_batch::{Head, IngestCall, IngestRecord, IngestWriter},
+    ingest_batch::{IngestHeader, IngestCall, IngestRecord, IngestWriter},
 };
 use tollgate_procedures::{
     Abort, MultiTx, Procedure, Registry, Tx,
@@ -87,7 +87,7 @@ impl Bench {
     }
 
     /// Runs a call, waits until it is committed, and gives its response frame.
-    fn call(&mut self, procedure: &str, target: Target, form: Form, bytes: Vec<u8>) -> Vec<u8> {
+    fn call(&mut self, procedure: &str, target: Target, form: PayloadKind, bytes: Vec<u8>) -> Vec<u8> {
         let procedure = self.registry.find(procedure).expect("registered");
         self.try_call(procedure, target, form, bytes).unwrap_or_else(|failure| panic!("{failure:?}"))
     }
@@ -96,7 +96,7 @@ impl Bench {
         &mut self,
         procedure: ProcedureId,
         target: Target,
-        form: Form,
+        form: PayloadKind,
         bytes: Vec<u8>,
     ) -> Result<Vec<u8>, Failure> {
         let replies = Arc::new(Replies::default());
@@ -117,7 +117,7 @@ impl Bench {
             let mut set = ParamWriter::new(&mut bytes);
             set.put_i64(0);
             set.finish();
-            let frame = self.call(procedure, Target::Partition(partition), Form::Parameters, bytes);
+            let frame = self.call(procedure, Target::Partition(partition), PayloadKind::Parameters, bytes);
             let response = Response::of_frame(&frame).expect("a response");
             let table = response.tables.iter().next().expect("a table").expect("a table");
             match table.to_values().expect("rows")[0][0] {
@@ -136,13 +136,13 @@ impl Bench {
     }
 
     fn ingest(&mut self, procedure: &str, target: Target, sent: &Sent) -> Vec<i64> {
-        let frame = self.call(procedure, target, Form::Ingest, Bench::part_of(target, sent));
+        let frame = self.call(procedure, target, PayloadKind::Ingest, Bench::part_of(target, sent));
         let Appended { admission, base_offset, first_offset } = answer_of(frame).expect("an answer");
         vec![admission as i64, base_offset, first_offset]
     }
 
     fn part_of(target: Target, sent: &Sent) -> Vec<u8> {
-        let mut feed = IngestWriter::new(&Head {
+        let mut feed = IngestWriter::new(&IngestHeader {
             topic: TOPIC,
             part: sent.part,
             producer: sent.producer,
@@ -306,7 +306,7 @@ fn a_batch_for_a_procedure_that_was_replaced_is_not_buried() {
     let sent = Sent { part: 0, producer: 5, epoch: 0, sequence: 0, records };
     for _ in 0..2 {
         let first = Target::Partition(0);
-        let refused = bench.try_call(former, first, Form::Ingest, Bench::part_of(first, &sent));
+        let refused = bench.try_call(former, first, PayloadKind::Ingest, Bench::part_of(first, &sent));
         assert_eq!(refused.expect_err("it is refused").kind, FailureKind::Unavailable);
     }
     assert_eq!(bench.feed(0, &sent), [NEW, 0, 0], "it was not known yet");

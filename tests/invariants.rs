@@ -4,15 +4,15 @@
 use std::sync::{Arc, Mutex};
 use tollgate::calls::volt::SystemError;
 use tollgate_cluster::{
-    consensus::{LogEvent, Tenure},
+    consensus::{LogEvent, LeaderEpoch},
     replica::{CommittedEntry, EntryKind, Position},
 };
 use tollgate_engine::{
-    call::{Arrival, Batch, Call, Form, PartitionId, ReplySink, Target},
+    call::{Arrival, Batch, Call, PayloadKind, PartitionId, ReplySink, Target},
     engine::{Engine, Freshness},
     failure::FailedCall,
     limits,
-    partition::FrozenAt,
+    partition::PositionedSnapshot,
     round,
 };
 use tollgate_procedures::{Abort, MultiTx, Procedure, Registry, Tx};
@@ -174,7 +174,7 @@ impl Bench {
             procedure: self.registry.find(procedure).expect("registered"),
             target,
             parameters: 0..bytes.len() as u32,
-            form: Form::Parameters,
+            form: PayloadKind::Parameters,
             identity: None,
         };
         let sink = self.replies.clone();
@@ -343,7 +343,7 @@ fn no_row_is_written_where_it_does_not_belong() {
 fn a_frozen_view_is_published_once_it_is_committed() {
     let mut bench = Bench::new();
     bench.call("Put", HERE, 1, 1000);
-    let views: Arc<Mutex<Vec<FrozenAt>>> = Arc::default();
+    let views: Arc<Mutex<Vec<PositionedSnapshot>>> = Arc::default();
     let published = views.clone();
     bench.core.freeze(
         &mut bench.log,
@@ -353,7 +353,7 @@ fn a_frozen_view_is_published_once_it_is_committed() {
     );
     bench.call("Put", HERE, 2, 1000);
     let table = bench.registry.catalog().find("t").expect("its table");
-    let of_first = |views: &Mutex<Vec<FrozenAt>>| {
+    let of_first = |views: &Mutex<Vec<PositionedSnapshot>>| {
         let views = views.lock().expect("one thread");
         views.iter().find(|view| view.partition == 0).map(|view| view.rows.scan(table).count())
     };
@@ -387,7 +387,7 @@ fn no_call_runs_on_rows_that_lack_what_is_on_its_way() {
     bench.call("Put", HERE, 7, 1001);
     assert_eq!(bench.replies(), [(2, Status::ServerUnavailable, None)]);
     assert_eq!(bench.settle(), [(1, Status::Success, Some(1000))]);
-    bench.hear(&LogEvent::TenureStart(Tenure(2)));
+    bench.hear(&LogEvent::TenureStart(LeaderEpoch(2)));
     bench.call("Put", HERE, 7, 1002);
     bench.call("Count", HERE, 0, 1003);
     assert_eq!(bench.settle(), [(3, Status::GracefulFailure, None), (4, Status::Success, Some(1))]);

@@ -13,7 +13,7 @@ use std::{
 use tollgate::{
     config::Config,
     server::Node,
-    tools::client::{Answer, Connection},
+    tools::client::{CallResponse, Connection},
 };
 use tollgate_procedures::{Abort, MultiTx, Procedure, Registry, Tx};
 use tollgate_schema::{ring::Ring, value::Value};
@@ -122,7 +122,7 @@ impl Server {
         Connection::open(&self.node().volt_address.into()).expect("it takes connections")
     }
 
-    fn call(&self, procedure: &str, parameters: &[i32]) -> Answer {
+    fn call(&self, procedure: &str, parameters: &[i32]) -> CallResponse {
         let values: Vec<_> = parameters.iter().map(|&n| Value::Integer(n)).collect();
         let mut connection = self.connect();
         connection.call(procedure, &values).expect("the server answers")
@@ -229,7 +229,7 @@ fn what_needs_all_partitions_gets_them_between_long_calls() {
 #[test]
 fn a_call_is_ended_at_its_limit_and_undone() {
     let server = Server::start();
-    let ended = |answer: &Answer| {
+    let ended = |answer: &CallResponse| {
         assert!(!answer.is_success());
         assert!(answer.status_text.contains("ran for 50ms and was ended"), "{}", answer.status_text);
     };

@@ -4,7 +4,7 @@ use crate::support::node::config;
 use std::{fs, path::Path, sync::Arc};
 use tollgate::{
     server::Node,
-    tools::client::{Answer, Connection},
+    tools::client::{CallResponse, Connection},
 };
 use tollgate_procedures::{Abort, Procedure, Registry, Tx};
 use tollgate_schema::{typed::Access as _, value::Value};
@@ -49,7 +49,7 @@ impl Server {
         Ok(Server { node, connection })
     }
 
-    fn call(&mut self, procedure: &str, parameters: &[Value]) -> Answer {
+    fn call(&mut self, procedure: &str, parameters: &[Value]) -> CallResponse {
         self.connection.call(procedure, parameters).expect("the server answers")
     }
 

@@ -20,7 +20,7 @@ use std::{
         atomic::{AtomicI64, Ordering},
     },
 };
-use tollgate::tools::client::Answer;
+use tollgate::tools::client::CallResponse;
 use tollgate_schema::value::Value;
 
 macro_rules! scripts {
@@ -228,7 +228,7 @@ fn time_ms(word: &str) -> i64 {
 }
 
 /// An answer as the scripts have it, line by line.
-fn shown(answer: &Answer) -> Vec<String> {
+fn shown(answer: &CallResponse) -> Vec<String> {
     if !answer.is_success() {
         let text = answer.status_text.split_whitespace().collect::<Vec<_>>().join(" ");
         return vec![format!("{:?}: {text}", answer.status)];

@@ -15,7 +15,7 @@ use tollgate_schema::{
 };
 
 use crate::transit::random::Random;
-use crate::trial::{START_US, Trial, take_turns};
+use crate::trial::{START_US, PolicyHarness, take_turns};
 use tollgate_testkit::{engine, many_rules};
 
 #[derive(Serialize)]
@@ -41,7 +41,7 @@ pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
     ];
     trials.iter_mut().for_each(|trial| _ = trial.decide(calls));
     let times_ns = take_turns(&mut trials, calls);
-    let figure = |((title, trial), decision_ns): ((&str, &Trial), f64)| {
+    let figure = |((title, trial), decision_ns): ((&str, &PolicyHarness), f64)| {
         let counters = &trial.policy()?.stats.counters;
         let decided = counters.decisions();
         ensure!(decided == 2 * u64::from(calls), "{title}: only {decided} events were decided");
@@ -51,10 +51,10 @@ pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
     titles.into_iter().zip(&trials).zip(times_ns).map(figure).collect()
 }
 
-fn trial(pack: &PackDef, procedure: &str, events: fn(u32, &mut ParamWriter<'_>)) -> anyhow::Result<Trial> {
+fn trial(pack: &PackDef, procedure: &str, events: fn(u32, &mut ParamWriter<'_>)) -> anyhow::Result<PolicyHarness> {
     let registry = Arc::new(Registry::new().pack(pack)?);
     let engine = engine::leading_over(&registry, vec![store_with_a_list(&registry)?]);
-    Trial::new(registry, engine, procedure, Target::Partition(0), events)
+    PolicyHarness::new(registry, engine, procedure, Target::Partition(0), events)
 }
 
 /// Ten thousand users pay four times a day, so that the longest window comes to hold 28 payments.

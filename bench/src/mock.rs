@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
 use crate::contenders::{Contender, Shape, tollgate};
-use crate::transit::judge::{Judge, Outcome};
+use crate::transit::judge::{ReferenceModel, Outcome};
 use crate::transit::population::Population;
 use crate::transit::stream::Tap;
 use crate::wire::Codec;
@@ -22,7 +22,7 @@ impl Mock {
     pub(crate) fn start(population: Population, forgetful: bool) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
-        let judge = Arc::new(Mutex::new(Judge::new(population)));
+        let judge = Arc::new(Mutex::new(ReferenceModel::new(population)));
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
                 let judge = Arc::clone(&judge);
@@ -34,7 +34,7 @@ impl Mock {
 }
 
 /// Answers until the caller hangs up.
-fn serve(mut socket: TcpStream, judge: &Mutex<Judge>, forgetful: bool) -> Option<()> {
+fn serve(mut socket: TcpStream, judge: &Mutex<ReferenceModel>, forgetful: bool) -> Option<()> {
     let mut login = [0; 54];
     socket.read_exact(&mut login).ok()?;
     socket.write_all(&encode_login_reply("mock")).ok()?;

@@ -4,7 +4,7 @@ use std::hint::black_box;
 
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
-use tollgate_procedures::{rights::Rights, transit};
+use tollgate_procedures::{rights::Privileges, transit};
 
 use crate::clock;
 
@@ -21,7 +21,7 @@ pub(crate) fn run() -> anyhow::Result<Vec<Figure>> {
     let procedure = registry.get(registry.find("ValidateEntry").context("the metro has it")?);
     let measure = |grants: &str| {
         let parsed = grants.split(' ').map(str::parse).collect::<Result<Vec<_>, String>>();
-        let rights = Rights::new(Vec::new(), parsed.map_err(anyhow::Error::msg)?);
+        let rights = Privileges::new(Vec::new(), parsed.map_err(anyhow::Error::msg)?);
         let began_ns = clock::now_ns();
         let allowed = (0..CHECKS)
             .filter(|_| black_box(&rights).may_call(registry.catalog(), black_box(procedure)))

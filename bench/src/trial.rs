@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use tollgate_engine::call::{Arrival, Batch, Call, Form, ReplySink, Target};
+use tollgate_engine::call::{Arrival, Batch, Call, PayloadKind, ReplySink, Target};
 use tollgate_engine::engine::Engine;
 use tollgate_engine::failure::FailedCall;
 use tollgate_procedures::{Registry, registry::ProcedureId, rules::Policy};
@@ -24,7 +24,7 @@ pub(crate) const TURN_CALLS: u32 = 200 * BATCH_CALLS;
 /// Writes the parameters of the event with that number.
 type Events = Box<dyn Fn(u32, &mut ParamWriter<'_>)>;
 
-pub(crate) struct Trial {
+pub(crate) struct PolicyHarness {
     registry: Arc<Registry>,
     procedure: ProcedureId,
     target: Target,
@@ -35,17 +35,17 @@ pub(crate) struct Trial {
     next: u32,
 }
 
-impl Trial {
+impl PolicyHarness {
     pub(crate) fn new(
         registry: Arc<Registry>,
         engine: Engine,
         procedure: &str,
         target: Target,
         events: impl Fn(u32, &mut ParamWriter<'_>) + 'static,
-    ) -> anyhow::Result<Trial> {
+    ) -> anyhow::Result<PolicyHarness> {
         let procedure = registry.find(procedure).context("the pack has no such procedure")?;
         let events = Box::new(events);
-        Ok(Trial { registry, procedure, target, events, engine, log: ManualLog::default(), next: 0 })
+        Ok(PolicyHarness { registry, procedure, target, events, engine, log: ManualLog::default(), next: 0 })
     }
 
     pub(crate) fn policy(&self) -> anyhow::Result<&Policy> {
@@ -76,15 +76,15 @@ impl Trial {
             (self.events)(number, &mut writer);
             writer.finish();
             let parameters = start..bytes.len() as u32;
-            Call { handle: 0, procedure, target, form: Form::Parameters, parameters, identity: None }
+            Call { handle: 0, procedure, target, form: PayloadKind::Parameters, parameters, identity: None }
         };
         let calls = numbers.map(call).collect();
-        Batch { sink: Arc::new(Nobody), received_us: 0, bytes: bytes.into(), calls, shortage: None }
+        Batch { sink: Arc::new(NullSink), received_us: 0, bytes: bytes.into(), calls, shortage: None }
     }
 }
 
 /// Runs `calls` more calls in each trial, interleaved, and returns the nanoseconds per decision of each.
-pub(crate) fn take_turns(trials: &mut [Trial], calls: u32) -> Vec<f64> {
+pub(crate) fn take_turns(trials: &mut [PolicyHarness], calls: u32) -> Vec<f64> {
     let mut timed_ns = vec![0; trials.len()];
     for turn in pieces(0..calls, TURN_CALLS) {
         for (trial, timed_ns) in trials.iter_mut().zip(&mut timed_ns) {
@@ -98,8 +98,8 @@ fn pieces(numbers: Range<u32>, length: u32) -> impl Iterator<Item = Range<u32>> 
     numbers.clone().step_by(length as usize).map(move |first| first..numbers.end.min(first + length))
 }
 
-struct Nobody;
+struct NullSink;
 
-impl ReplySink for Nobody {
+impl ReplySink for NullSink {
     fn send(&self, _frames: Vec<u8>, _failed: Vec<FailedCall>, _arrivals: &[Arrival]) {}
 }

@@ -6,7 +6,7 @@ use crate::contenders::Contender;
 use crate::load::closed_loop::{self, Closed};
 use crate::load::connection::Connection;
 use crate::load::tally::Counts;
-use crate::transit::judge::{Judge, Outcome};
+use crate::transit::judge::{ReferenceModel, Outcome};
 use crate::transit::population::Population;
 use crate::transit::stream::{Tap, VerificationStream};
 use crate::wire::Reply;
@@ -43,7 +43,7 @@ pub(crate) fn compare(
     send: impl FnOnce(&[Tap], &mut dyn FnMut(u64, &Reply<'_>)) -> anyhow::Result<Counts>,
 ) -> anyhow::Result<Counts> {
     let mut stream = VerificationStream::new(seed, population);
-    let mut judge = Judge::new(population);
+    let mut judge = ReferenceModel::new(population);
     let taps: Vec<Tap> = (0..taps).map(|_| stream.next_tap()).collect();
     let expected: Vec<(Outcome, String)> = taps.iter().map(|tap| judge.judge(tap)).collect();
     let mut differences = Vec::new();

@@ -10,7 +10,7 @@ use tollgate_schema::{catalog::PackDef, codec::ParamWriter};
 
 use crate::median;
 use crate::transit::random::Random;
-use crate::trial::{START_US, Trial, take_turns};
+use crate::trial::{START_US, PolicyHarness, take_turns};
 use tollgate_testkit::engine;
 
 const WINDOWS: [&str; 8] = ["1m", "10m", "1h", "6h", "12h", "1d", "3d", "7d"];
@@ -92,7 +92,7 @@ fn round(entity: Entity, sizes: &[u32], calls: u32) -> anyhow::Result<Vec<f64>> 
 }
 
 /// An engine in which the entity has so many events in its longest window.
-fn trial(entity: Entity, events: u32) -> anyhow::Result<Trial> {
+fn trial(entity: Entity, events: u32) -> anyhow::Result<PolicyHarness> {
     let payment = move |number: u32, out: &mut ParamWriter<'_>| {
         let mut random = Random::new(number.into());
         let at_us = START_US + (u64::from(number) * WEEK_US / u64::from(events + 1)) as i64;
@@ -101,7 +101,7 @@ fn trial(entity: Entity, events: u32) -> anyhow::Result<Trial> {
     };
     let registry = Arc::new(Registry::new().pack(&pack(entity.name, events))?);
     let engine = engine::leading(&registry, entity.partitions);
-    let mut trial = Trial::new(registry, engine, "Pay", entity.target, payment)?;
+    let mut trial = PolicyHarness::new(registry, engine, "Pay", entity.target, payment)?;
     trial.decide(events);
     Ok(trial)
 }

@@ -13,11 +13,11 @@ mod snapshot_crash;
 mod three_voters;
 mod torn_copy;
 
-use tollgate_cluster::{DatabaseId, log::SnapshotMeta, snapshot::SnapshotHead};
+use tollgate_cluster::{DatabaseId, log::SnapshotMeta, snapshot::SnapshotHeader};
 
 /// The head of a snapshot that says nothing but where it stands.
-fn plain_head(group: u32, meta: &SnapshotMeta) -> SnapshotHead {
-    SnapshotHead {
+fn plain_head(group: u32, meta: &SnapshotMeta) -> SnapshotHeader {
+    SnapshotHeader {
         database: DatabaseId::UNKNOWN,
         group,
         meta: meta.clone(),

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tollgate_cluster::consensus::{
-    Actions, BadCopy, ChangeRefusal, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, Digest, Frame, GROUP,
-    Impediment, MemberConfig, Now, ReplicatedLog, Role, TICK_MS,
+    Actions, InvalidReplica, MembershipError, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, Digest, Frame, GROUP,
+    Ineligibility, MemberConfig, Now, ReplicatedLog, Role, TICK_MS,
 };
 use tollgate_cluster::disk::FaultyDisk;
 use tollgate_cluster::log::{self, LogBatch, LogConfig};
@@ -162,15 +162,15 @@ fn a_node_whose_clock_is_off_leads_nothing() {
     let mut nodes = Nodes::three();
     nodes.0[0].clock_us = -60_000_000;
     nodes.run(3 * SECOND);
-    assert_eq!(nodes.0[0].consensus.view().members[0].impediment, Some(Impediment::Clock));
+    assert_eq!(nodes.0[0].consensus.view().members[0].impediment, Some(Ineligibility::Clock));
     let leader = nodes.leader().filter(|&leader| leader != 0).unwrap();
-    assert_eq!(nodes.0[leader].consensus.successor(Some(1)), Err(ChangeRefusal::NoSuccessor));
+    assert_eq!(nodes.0[leader].consensus.successor(Some(1)), Err(MembershipError::NoSuccessor));
     // Of two clocks nobody could tell which is right, but it has not forgotten.
     nodes.0[leader].is_cut_off = true;
     nodes.0.iter_mut().for_each(|node| node.consensus.peer_is_gone(leader as u64 + 1));
     nodes.run(3 * SECOND);
     assert_eq!(nodes.leader(), Some(3 - leader));
-    assert_eq!(nodes.0[0].consensus.view().members[0].impediment, Some(Impediment::Clock));
+    assert_eq!(nodes.0[0].consensus.view().members[0].impediment, Some(Ineligibility::Clock));
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_name_that_is_taken_and_a_removal_that_would_stop_all_are_refused() {
     nodes.run(2 * SECOND);
     assert_eq!(nodes.roles(3)[0], Role::Applicant);
     let removals = [1, 2, 3].map(|member| nodes.0[0].consensus.remove(member));
-    assert_eq!(removals, [Err(ChangeRefusal::IsLeader), Err(ChangeRefusal::NoMajority), Ok(())]);
+    assert_eq!(removals, [Err(MembershipError::IsLeader), Err(MembershipError::NoMajority), Ok(())]);
     nodes.run(SECOND);
     nodes.0[2].is_cut_off = false;
     nodes.run(2 * SECOND);
@@ -228,7 +228,7 @@ fn a_copy_that_differs_from_the_majority_s_is_given_up() {
         own.receive(3, Frame::Digest(digest(third))).map(|()| own.view().compared_index)
     };
     assert_eq!(verdict(1), Ok(9));
-    assert_eq!(verdict(2), Err(BadCopy::Differs { partition: 3, index: 9, table: "B".into() }));
+    assert_eq!(verdict(2), Err(InvalidReplica::Differs { partition: 3, index: 9, table: "B".into() }));
 }
 
 #[test]

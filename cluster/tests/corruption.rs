@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tollgate_cluster::DatabaseId;
 use tollgate_cluster::consensus::{Actions, Consensus, Frame, GROUP, MemberConfig, ReplicatedLog, TICK_MS};
-use tollgate_cluster::disk::{Disk, FaultyDisk, Keep};
+use tollgate_cluster::disk::{Disk, FaultyDisk, CrashRetention};
 use tollgate_cluster::log::{
     self, LogBatch, LogConfig, LogError, LogWriter, Membership, RecoveredGroup, Repair, SnapshotMeta,
 };
@@ -74,7 +74,7 @@ impl Cluster {
         self.running[node] = Some((consensus, opened.writer));
     }
 
-    fn crash(&mut self, node: usize, keep: Keep) {
+    fn crash(&mut self, node: usize, keep: CrashRetention) {
         (self.running[node], self.disks[node]) = (None, self.disks[node].after_crash(keep, 1));
     }
 
@@ -133,7 +133,7 @@ impl Cluster {
     }
 
     /// Returns three stopped nodes, of which node 2 lacks the payment.
-    fn with_two_copies(keep: Keep) -> Cluster {
+    fn with_two_copies(keep: CrashRetention) -> Cluster {
         let mut cluster = Cluster::new(3);
         cluster.crash(2, keep);
         cluster.commit(PAYMENT);
@@ -146,11 +146,11 @@ impl Cluster {
 fn a_truncated_member_elects_no_leader_that_may_lack_its_entries() {
     // The offsets are those of the magic number, length, checksum, sequence numbers and payload.
     for (at, corrupt) in [0, 4, 8, 16, 24, 40].into_iter().flat_map(|at| [(at, 0), (at, 1)]) {
-        for keep in [Keep::Everything, Keep::Durable] {
+        for keep in [CrashRetention::Everything, CrashRetention::Durable] {
             let mut cluster = Cluster::with_two_copies(keep);
             cluster.flip_in_last_record(corrupt, at);
             assert_eq!(cluster.start([corrupt, 2]), None, "offset {at}, {keep:?}");
-            cluster.crash(corrupt, Keep::Durable);
+            cluster.crash(corrupt, CrashRetention::Durable);
             assert_eq!(cluster.start([corrupt]), None, "the restriction survives a restart");
             assert_eq!(cluster.start([1 - corrupt]), Some(1 - corrupt));
             cluster.assert_recovered();
@@ -160,11 +160,11 @@ fn a_truncated_member_elects_no_leader_that_may_lack_its_entries() {
 
 #[test]
 fn a_record_that_vanished_is_detected_and_one_intact_copy_suffices() {
-    let mut cluster = Cluster::with_two_copies(Keep::Everything);
+    let mut cluster = Cluster::with_two_copies(CrashRetention::Everything);
     let (path, offset) = record_of(&cluster.disks[1], u64::MAX);
     cluster.disks[1].open(&path).unwrap().set_len(offset).unwrap();
     assert_eq!(cluster.start([1, 2]), None);
-    cluster.crash(2, Keep::Everything);
+    cluster.crash(2, CrashRetention::Everything);
     assert_eq!(cluster.start([0]), Some(0));
     cluster.assert_recovered();
 }
@@ -176,7 +176,7 @@ fn a_cluster_restarts_after_a_power_cut_tore_every_log() {
         cluster.commit(PAYMENT);
         cluster.commit("torn");
         for node in 0..size {
-            cluster.crash(node, Keep::Durable);
+            cluster.crash(node, CrashRetention::Durable);
             cluster.flip_in_last_record(node, 40);
         }
         assert!(cluster.start(0..size).is_some(), "{size} nodes");
@@ -186,7 +186,7 @@ fn a_cluster_restarts_after_a_power_cut_tore_every_log() {
 
 #[test]
 fn a_majority_with_intact_logs_restarts_after_a_power_cut() {
-    let mut cluster = Cluster::with_two_copies(Keep::Durable);
+    let mut cluster = Cluster::with_two_copies(CrashRetention::Durable);
     assert_eq!(cluster.start([1, 2]), Some(1));
 }
 
@@ -195,8 +195,8 @@ fn a_running_leader_repairs_a_truncated_follower() {
     for (is_third_down, ticks) in [(false, 12), (true, 10 * SECOND)] {
         let mut cluster = Cluster::new(3);
         cluster.commit(PAYMENT);
-        is_third_down.then(|| cluster.crash(2, Keep::Durable));
-        cluster.crash(1, Keep::Durable);
+        is_third_down.then(|| cluster.crash(2, CrashRetention::Durable));
+        cluster.crash(1, CrashRetention::Durable);
         cluster.flip_in_last_record(1, 40);
         cluster.boot(1);
         assert_eq!(cluster.run(ticks), Some(0));
@@ -229,12 +229,12 @@ fn corrupt_records_are_discarded_only_if_a_snapshot_covers_them() {
     (3..=20).for_each(|_| cluster.commit(PAYMENT));
     for (corrupt, snapshot) in (2..20).flat_map(|corrupt| [(corrupt, 9), (corrupt, 20)]) {
         for operation in 1.. {
-            let disk = cluster.disks[0].after_crash(Keep::Durable, 1);
+            let disk = cluster.disks[0].after_crash(CrashRetention::Durable, 1);
             let (path, offset) = record_of(&disk, corrupt);
             disk.flip_bit(&path, offset + 40, 0);
             disk.crash_at(disk.operations() + operation);
             let was_interrupted = repair(&disk, snapshot).is_err();
-            let disk = disk.after_crash(Keep::Subset, operation);
+            let disk = disk.after_crash(CrashRetention::Subset, operation);
             assert_eq!(repair(&disk, snapshot).unwrap(), corrupt <= snapshot, "entry {corrupt}");
             let span = read_log(&disk).ok().map(|log| (log.start().unwrap().index, log.last_index()));
             assert_eq!(span, (corrupt <= snapshot).then_some((snapshot, 20)));

@@ -12,7 +12,7 @@ use tollgate_cluster::DatabaseId;
 use tollgate_cluster::disk::{Disk, FaultyDisk};
 use tollgate_cluster::log::{self, GroupAppend, LogBatch, LogConfig, LogStart, Membership, SnapshotMeta};
 use tollgate_cluster::replica::{GroupConfig, MemberChange, Outbox, Replica};
-use tollgate_cluster::snapshot::{self, SnapshotHead, SnapshotWriter};
+use tollgate_cluster::snapshot::{self, SnapshotHeader, SnapshotWriter};
 
 fn golden(name: &str, written: &[u8]) -> Vec<u8> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
@@ -100,7 +100,7 @@ fn the_log_of_version_1_is_read_and_written() {
 #[test]
 fn the_snapshot_of_version_1_is_read_and_written() {
     let disk = FaultyDisk::new(1);
-    let head = SnapshotHead {
+    let head = SnapshotHeader {
         database: DatabaseId::UNKNOWN,
         group: 2,
         meta: SnapshotMeta { index: 40, term: 6, members: members() },

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tollgate_cluster::disk::{Disk, FaultyDisk, Keep};
+use tollgate_cluster::disk::{Disk, FaultyDisk, CrashRetention};
 use tollgate_cluster::log::{
     self, Durability, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, NewSpare, OpenedLog,
 };
@@ -114,7 +114,7 @@ fn states(batches: &[LogBatch], disk_free: &FaultyDisk) -> Vec<Model> {
     for batch in batches {
         opened.writer.append(batch).unwrap();
         states
-            .push(recovered(&mut open(&disk_free.after_crash(Keep::Durable, 0), Durability::Sync).unwrap()));
+            .push(recovered(&mut open(&disk_free.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap()));
     }
     states
 }
@@ -148,7 +148,7 @@ fn a_healthy_log_holds_what_a_naive_reader_of_the_batches_holds() {
             }
             opened.writer.append(&batch).unwrap();
             if random.random_bool(0.1) {
-                opened = open(&disk.after_crash(Keep::Durable, 0), Durability::Sync).unwrap();
+                opened = open(&disk.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap();
                 assert_eq!(recovered(&mut opened), model, "seed {seed} round {round}");
                 opened = open(&disk, Durability::Sync).unwrap();
             }
@@ -193,7 +193,7 @@ fn check_every_crash(seed: u64, durability: Durability) {
         let disk = FaultyDisk::new(seed ^ operation);
         disk.crash_at(operation);
         let (confirmed, begun) = run(&disk, &batches, durability);
-        for (try_number, keep) in [Keep::Durable, Keep::Everything, Keep::Subset, Keep::Subset, Keep::Subset]
+        for (try_number, keep) in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset, CrashRetention::Subset, CrashRetention::Subset]
             .into_iter()
             .enumerate()
         {
@@ -209,7 +209,7 @@ fn check_every_crash(seed: u64, durability: Durability) {
                 opened.writer.append(batch).unwrap_or_else(|error| panic!("{case}: {error}"));
             }
             opened.writer.sync().unwrap();
-            let mut again = open(&after.after_crash(Keep::Subset, operation), durability)
+            let mut again = open(&after.after_crash(CrashRetention::Subset, operation), durability)
                 .unwrap_or_else(|error| panic!("{case}, went on: {error}"));
             assert_eq!(&recovered(&mut again), states.last().unwrap(), "{case}, went on");
         }
@@ -238,16 +238,16 @@ fn a_power_cut_during_recovery_changes_nothing() {
     let (confirmed, begun) = run(&disk, &batches, Durability::Sync);
     let states = states(&batches, &FaultyDisk::new(2));
     for seed in 0..8 {
-        let torn = disk.after_crash(Keep::Subset, seed);
-        let counted = torn.after_crash(Keep::Durable, 0);
+        let torn = disk.after_crash(CrashRetention::Subset, seed);
+        let counted = torn.after_crash(CrashRetention::Durable, 0);
         open(&counted, Durability::Sync).unwrap();
-        let expected = recovered(&mut open(&torn.after_crash(Keep::Durable, 0), Durability::Sync).unwrap());
+        let expected = recovered(&mut open(&torn.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap());
         assert!((confirmed..=begun).any(|count| states[count] == expected));
         for operation in 1..=counted.operations() {
-            let again = torn.after_crash(Keep::Durable, 0);
+            let again = torn.after_crash(CrashRetention::Durable, 0);
             again.crash_at(operation);
             assert!(open(&again, Durability::Sync).is_err());
-            for keep in [Keep::Durable, Keep::Everything, Keep::Subset] {
+            for keep in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset] {
                 let mut opened = open(&again.after_crash(keep, operation), Durability::Sync).unwrap();
                 assert_eq!(recovered(&mut opened), expected, "seed {seed} operation {operation} {keep:?}");
             }
@@ -267,7 +267,7 @@ fn a_flipped_bit_is_refused_unless_it_is_in_the_last_record_or_means_nothing() {
     for path in healthy.files() {
         let length = healthy.read(&path).unwrap().len() as u64;
         for offset in 0..length {
-            let disk = healthy.after_crash(Keep::Durable, 0);
+            let disk = healthy.after_crash(CrashRetention::Durable, 0);
             disk.flip_bit(&path, offset, (offset % 8) as u32);
             match open(&disk, Durability::Sync) {
                 Err(LogError::Corrupt { .. } | LogError::Version { .. }) => refused += 1,
@@ -295,7 +295,7 @@ fn a_record_larger_than_a_segment_gets_a_segment_of_its_own() {
         let part = GroupAppend::of_blocks(1, 1, index, vec![block.clone()]);
         opened.writer.append(&LogBatch { groups: vec![part] }).unwrap();
     }
-    let mut again = open(&disk.after_crash(Keep::Durable, 0), Durability::Sync).unwrap();
+    let mut again = open(&disk.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap();
     let group = again.take_group(1);
     assert!(group.entries().map(|(_, _, data)| data).eq(&blocks));
     // Compaction gives the large files back to the file system, and keeps usual ones for the next segment.
@@ -315,15 +315,15 @@ fn a_missing_or_swapped_segment_is_refused() {
     let segments: Vec<_> =
         healthy.files().into_iter().filter(|path| !path.to_string_lossy().contains("spare")).collect();
     assert!(segments.len() >= 3, "{segments:?}");
-    let missing = healthy.after_crash(Keep::Durable, 0);
+    let missing = healthy.after_crash(CrashRetention::Durable, 0);
     missing.remove(&segments[1]).unwrap();
     let error = open(&missing, Durability::Sync).map(|_| ()).unwrap_err().to_string();
     assert!(error.contains("is missing") && error.contains("must not start"), "{error}");
-    let swapped = healthy.after_crash(Keep::Durable, 0);
+    let swapped = healthy.after_crash(CrashRetention::Durable, 0);
     let content = swapped.read(&segments[0]).unwrap();
     swapped.overwrite(&segments[1], &content);
     assert!(open(&swapped, Durability::Sync).is_err());
-    let empty = healthy.after_crash(Keep::Durable, 0);
+    let empty = healthy.after_crash(CrashRetention::Durable, 0);
     empty.overwrite(&segments[1], b"");
     assert!(open(&empty, Durability::Sync).is_err());
 }
@@ -344,7 +344,7 @@ fn a_full_disk_or_a_failing_device_poisons_the_writer_and_loses_nothing_confirme
             assert!(matches!(opened.writer.append(&batches[0]), Err(LogError::Poisoned)), "{case}");
             assert!(matches!(opened.writer.sync(), Err(LogError::Poisoned)), "{case}");
         }
-        for (seed, keep) in [Keep::Durable, Keep::Everything, Keep::Subset].into_iter().enumerate() {
+        for (seed, keep) in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset].into_iter().enumerate() {
             let after = disk.after_crash(keep, seed as u64);
             let found =
                 recovered(&mut open(&after, Durability::Sync).unwrap_or_else(|e| panic!("{case}: {e}")));
@@ -371,7 +371,7 @@ fn random_bytes_in_a_log_directory_never_panic() {
     run(&healthy, &batches, Durability::Sync);
     let mut random = SmallRng::seed_from_u64(8);
     for _ in 0..400 {
-        let disk = healthy.after_crash(Keep::Durable, 0);
+        let disk = healthy.after_crash(CrashRetention::Durable, 0);
         let files = disk.files();
         let path = &files[random.random_range(0..files.len())];
         let mut content = disk.read(path).unwrap().to_vec();

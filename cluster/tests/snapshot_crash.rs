@@ -7,19 +7,19 @@ use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tollgate_cluster::DatabaseId;
-use tollgate_cluster::disk::{Disk, FaultyDisk, Keep};
+use tollgate_cluster::disk::{Disk, FaultyDisk, CrashRetention};
 use tollgate_cluster::log::{Membership, SnapshotMeta};
 use tollgate_cluster::snapshot::{
-    self, Kept, Section, Snapshot, SnapshotError, SnapshotHead, SnapshotWriter, open_latest,
+    self, RetainedSnapshots, Section, Snapshot, SnapshotError, SnapshotHeader, SnapshotWriter, open_latest,
 };
 
 const DIRECTORY: &str = "snap";
 const GROUP: u32 = 5;
 const KEPT: usize = 2;
 
-fn head(index: u64) -> SnapshotHead {
+fn head(index: u64) -> SnapshotHeader {
     let members = Membership { learners: vec![9], ..Membership::of_voters(&[1, 2, 3]) };
-    SnapshotHead {
+    SnapshotHeader {
         database: DatabaseId::UNKNOWN,
         group: GROUP,
         meta: SnapshotMeta { index, term: 4, members },
@@ -57,7 +57,7 @@ fn write(disk: &FaultyDisk, index: u64) -> Result<Snapshot, SnapshotError> {
     let written = writer.finish()?;
     // As a node that wrote nothing else since it was started.
     let before = snapshot::open_latest(disk, Path::new(DIRECTORY), GROUP, index)?.snapshot;
-    let mut kept = Kept::recovered(GROUP, before.map(|before| before.head.meta));
+    let mut kept = RetainedSnapshots::recovered(GROUP, before.map(|before| before.head.meta));
     kept.finished(disk, Path::new(DIRECTORY), head(index).meta)?;
     assert_eq!(paced_bytes, written.file_bytes);
     Ok(written)
@@ -89,7 +89,7 @@ fn a_snapshot_reads_back_and_only_the_newest_two_stay() {
 fn the_log_is_cut_for_the_snapshot_before_the_newest() {
     let disk = FaultyDisk::new(1);
     let directory = Path::new(DIRECTORY);
-    let mut kept = Kept::recovered(GROUP, None);
+    let mut kept = RetainedSnapshots::recovered(GROUP, None);
     let mut finished = |index: u64| {
         write(&disk, index).unwrap();
         let cut = kept.finished(&disk, directory, head(index).meta).unwrap();
@@ -109,7 +109,7 @@ fn the_log_is_cut_for_the_snapshot_before_the_newest() {
     disk.overwrite(&directory.join(&damaged), b"no snapshot");
     disk.overwrite(&directory.join("00000005-0000000000000033.snapshot.tmp"), b"unfinished");
     disk.overwrite(&directory.join("00000006-0000000000000033.snapshot.tmp"), b"another group's");
-    let mut kept = Kept::recovered(GROUP, Some(head(40).meta));
+    let mut kept = RetainedSnapshots::recovered(GROUP, Some(head(40).meta));
     write(&disk, 60).unwrap();
     let cut = kept.finished(&disk, directory, head(60).meta).unwrap();
     assert_eq!(cut.map(|cut| cut.index), Some(40));
@@ -168,15 +168,15 @@ fn after_a_power_cut_at_every_operation_a_whole_snapshot_is_there() {
     let before = FaultyDisk::new(1);
     write(&before, 10).unwrap();
     write(&before, 20).unwrap();
-    let counted = before.after_crash(Keep::Durable, 0);
+    let counted = before.after_crash(CrashRetention::Durable, 0);
     write(&counted, 30).unwrap();
     assert!(counted.operations() >= 6, "create, write, sync, rename, sync names, remove");
     for operation in 1..=counted.operations() {
-        let disk = before.after_crash(Keep::Durable, operation);
+        let disk = before.after_crash(CrashRetention::Durable, operation);
         disk.crash_at(operation);
         assert!(write(&disk, 30).is_err());
         for (seed, keep) in
-            [Keep::Durable, Keep::Everything, Keep::Subset, Keep::Subset].into_iter().enumerate()
+            [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset, CrashRetention::Subset].into_iter().enumerate()
         {
             let after = disk.after_crash(keep, seed as u64);
             let (index, invalid) = latest_index(&after);
@@ -196,7 +196,7 @@ fn a_damaged_newest_snapshot_is_reported_and_the_one_before_is_used() {
     let length = healthy.read(&newest).unwrap().len() as u64;
     let (mut refused, mut harmless) = (0, 0);
     for offset in 0..length {
-        let disk = healthy.after_crash(Keep::Durable, 0);
+        let disk = healthy.after_crash(CrashRetention::Durable, 0);
         disk.flip_bit(&newest, offset, (offset % 8) as u32);
         let found = open_latest(&disk, Path::new(DIRECTORY), GROUP, u64::MAX);
         match found {
@@ -220,16 +220,16 @@ fn a_full_or_failing_disk_leaves_the_snapshot_before() {
     let before = FaultyDisk::new(1);
     write(&before, 10).unwrap();
     for capacity_bytes in (0..6000).step_by(333) {
-        let disk = before.after_crash(Keep::Durable, 0);
+        let disk = before.after_crash(CrashRetention::Durable, 0);
         disk.set_capacity_bytes(2500 + capacity_bytes);
         let expected = if write(&disk, 20).is_ok() { 20 } else { 10 };
         assert_eq!(latest_index(&disk).0, expected);
     }
     for operation in 1..8 {
-        let disk = before.after_crash(Keep::Durable, 0);
+        let disk = before.after_crash(CrashRetention::Durable, 0);
         disk.fail_at(operation);
         let _ = write(&disk, 20);
-        assert!(latest_index(&disk.after_crash(Keep::Durable, 0)).0 >= 10);
+        assert!(latest_index(&disk.after_crash(CrashRetention::Durable, 0)).0 >= 10);
     }
 }
 

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tollgate_cluster::disk::{Disk, FaultyDisk, Keep};
+use tollgate_cluster::disk::{Disk, FaultyDisk, CrashRetention};
 use tollgate_cluster::log::{self, Durability, LogBatch, LogConfig, LogError, LogWriter, SnapshotMeta};
 use tollgate_cluster::replica::{GroupConfig, Outbox, Replica, StartError};
-use tollgate_cluster::snapshot::{self, Kept, SnapshotWriter};
+use tollgate_cluster::snapshot::{self, RetainedSnapshots, SnapshotWriter};
 
 const GROUP: u32 = 3;
 const LOG: &str = "data/log";
@@ -19,7 +19,7 @@ struct Member {
     disk: FaultyDisk,
     writer: LogWriter,
     replica: Replica,
-    kept: Kept,
+    kept: RetainedSnapshots,
     out: Outbox,
 }
 
@@ -46,7 +46,7 @@ impl Member {
         let settings = GroupConfig::new(GROUP, 1, vec![1]);
         let replica = Replica::new(&settings, opened.take_group(GROUP), meta.as_ref(), 1);
         let replica = replica.map_err(Refusal::Start)?;
-        let kept = Kept::recovered(GROUP, meta);
+        let kept = RetainedSnapshots::recovered(GROUP, meta);
         Ok(Self { disk: disk.clone(), writer: opened.writer, replica, kept, out: Outbox::default() })
     }
 
@@ -104,7 +104,7 @@ fn after_a_power_cut_at_every_operation_a_lone_member_starts() {
             if let Ok(mut member) = Member::start(&disk, durability) {
                 member.work(&mut |_| ());
             }
-            for keep in [Keep::Durable, Keep::Everything, Keep::Subset, Keep::Subset] {
+            for keep in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset, CrashRetention::Subset] {
                 let after = disk.after_crash(keep, operation);
                 let started = Member::start(&after, durability).map(|_| ());
                 assert!(started.is_ok(), "{durability:?}, operation {operation}, {keep:?}: {started:?}");
@@ -133,7 +133,7 @@ fn newest(disk: &FaultyDisk) -> u64 {
 fn a_copy_whose_snapshot_is_ahead_of_its_log_is_refused() {
     let mut moments = Vec::new();
     let mut member = Member::start(&FaultyDisk::new(1), Durability::Sync).unwrap();
-    member.work(&mut |disk| moments.push(disk.after_crash(Keep::Everything, 0))).unwrap();
+    member.work(&mut |disk| moments.push(disk.after_crash(CrashRetention::Everything, 0))).unwrap();
     let log_end = |disk: &FaultyDisk| log::verify(disk, Path::new(LOG)).unwrap().groups[0].last_index();
     let (mut ahead, mut cut) = (0, 0);
     for log in &moments {
@@ -165,7 +165,7 @@ fn a_copy_without_its_first_or_last_segments_is_refused() {
     let segments: Vec<_> = whole.files().iter().filter(is_segment).cloned().collect();
     assert!(segments.len() > 2, "{segments:?}");
     let start_without = |gone: &[std::path::PathBuf]| {
-        let disk = whole.after_crash(Keep::Everything, 0);
+        let disk = whole.after_crash(CrashRetention::Everything, 0);
         gone.iter().for_each(|path| disk.remove(path).unwrap());
         (Member::start(&disk, Durability::Sync).is_ok(), log::verify(&disk, Path::new(LOG)))
     };

@@ -4,7 +4,7 @@
 use super::{failure::FailedCall, forwarding::Forwarded};
 use bytes::Bytes;
 use std::{ops::Range, sync::Arc};
-use tollgate_procedures::registry::{ProcedureId, Registered};
+use tollgate_procedures::registry::{ProcedureId, RegisteredProcedure};
 
 /// Position of a partition, from 0.
 pub type PartitionId = u16;
@@ -19,7 +19,7 @@ pub enum Target {
 
 /// What [`Call::parameters`] holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Form {
+pub enum PayloadKind {
     /// One parameter set.
     #[default]
     Parameters,
@@ -34,7 +34,7 @@ pub struct Call {
     pub handle: i64,
     pub procedure: ProcedureId,
     pub target: Target,
-    pub form: Form,
+    pub form: PayloadKind,
     /// The parameter set as it came, or an ingest batch, in [`Batch::bytes`].
     pub parameters: Range<u32>,
     /// An idempotency key in [`Batch::bytes`]: the call runs once, a repetition gets the stored reply.
@@ -56,7 +56,7 @@ pub struct Batch {
 impl Batch {
     /// Returns whether calls of that procedure are restricted by [`Batch::shortage`].
     #[inline]
-    pub(crate) fn allows_only_deletes(&self, registered: &Registered) -> bool {
+    pub(crate) fn allows_only_deletes(&self, registered: &RegisteredProcedure) -> bool {
         self.shortage.is_some() && !registered.procedure.frees
     }
 

@@ -18,14 +18,14 @@ pub struct ProcedureCounters {
     pub failures: u64,
     /// Committed calls, by the number of their [`Outcome`].
     pub outcomes: [u64; Outcome::ALL.len()],
-    pub timed: Timed,
+    pub timed: SampledStats,
     /// Decisions in which its rule n hit; absent until one has.
     pub rules: Option<Box<[u64; RULES_MAX]>>,
 }
 
 /// What was measured of the calls picked out for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Timed {
+pub struct SampledStats {
     pub calls: u64,
     pub execution_ns: Range,
     pub result_bytes: Range,
@@ -52,7 +52,7 @@ pub(crate) struct Sample {
 /// show.
 const CALLS_PER_SAMPLE: u64 = 64;
 
-impl Timed {
+impl SampledStats {
     fn record(&mut self, sample: Sample) {
         let first = self.calls == 0;
         self.calls += 1;
@@ -61,7 +61,7 @@ impl Timed {
         self.parameter_bytes.record(sample.parameter_bytes, first);
     }
 
-    fn add(&mut self, other: &Timed) {
+    fn add(&mut self, other: &SampledStats) {
         if self.calls == 0 {
             *self = *other;
         } else if other.calls > 0 {
@@ -215,7 +215,7 @@ mod tests {
         sum.add(&counters);
         sum.add(&Counters::new(2));
         assert_eq!(sum.procedures[1].timed.execution_ns, Range { min: 100, max: 292, sum: 1568 });
-        assert_eq!(sum.procedures[0].timed, Timed::default());
+        assert_eq!(sum.procedures[0].timed, SampledStats::default());
     }
 
     #[test]

@@ -9,30 +9,30 @@ mod all_partitions;
 mod forwarded;
 
 use super::{
-    call::{Arrival, Batch, Call, Form, PartitionId, Target},
+    call::{Arrival, Batch, Call, PayloadKind, PartitionId, Target},
     counters::{Counters, Sample},
     expiry::Retention,
     failure::{Failure, FailureKind},
     long_calls::{LongCalls, ShortProcedures},
     partition::{
-        CallOutcome, Fatal, Observer, Partition, PartitionState, Publish, PublishSlice,
+        CallOutcome, FatalError, Observer, Partition, PartitionState, Publish, PublishSlice,
         commit::PartitionEvent,
     },
     prefetch::{Prefetcher, UpcomingCall},
     replies::ReplyBatcher,
     round::{self, RoundWriter},
-    running::Running,
+    running::CallTracker,
 };
 use crate::limits;
 use std::{collections::VecDeque, sync::Arc};
 use tollgate_cluster::{
-    consensus::{LogEvent, ProofRequest, ReplicatedLog, Tenure},
+    consensus::{LogEvent, ReadIndexRequest, ReplicatedLog, LeaderEpoch},
     replica::{CommittedEntry, EntryKind},
 };
-use tollgate_procedures::{Registry, SharedRegistry, registry::Registered};
+use tollgate_procedures::{Registry, SharedRegistry, registry::RegisteredProcedure};
 use tollgate_schema::{
     ring::Ring,
-    store::{ReplacedTables, SlicePlace},
+    store::{ReplacedTables, SliceCursor},
 };
 
 /// The partitions that one executor owns, with what they have to send.
@@ -48,7 +48,7 @@ pub struct Engine {
     reply_batcher: ReplyBatcher,
     pub counters: Counters,
     stopwatch: Option<Stopwatch>,
-    running: Arc<Running>,
+    running: Arc<CallTracker>,
     /// `None`: every call runs where it is, however long it takes.
     long_calls: Option<LongCalls>,
     /// By partition: what happened to the log while it was away.
@@ -108,7 +108,7 @@ impl Engine {
     }
 
     /// The call that runs here, for those who watch it.
-    pub fn running(&self) -> &Arc<Running> {
+    pub fn running(&self) -> &Arc<CallTracker> {
         &self.running
     }
 
@@ -181,7 +181,7 @@ impl Engine {
                     registry = self.registry.get_owned();
                     self.counters.grow(registry.procedures().len());
                 }
-                if call.form == Form::Parameters {
+                if call.form == PayloadKind::Parameters {
                     self.counters.count(call.procedure, ran);
                 }
                 if let CallOutcome::Aborted | CallOutcome::Failed = ran {
@@ -242,7 +242,7 @@ impl Engine {
         let places = (0..ring.partitions()).map(|_| None).collect();
         let mut engine = Engine::new(registry.clone(), ring.clone(), places);
         engine.take_in(partitions);
-        engine.running = Arc::new(Running::alone());
+        engine.running = Arc::new(CallTracker::alone());
         engine.stopwatch = stopwatch;
         engine
     }
@@ -270,7 +270,7 @@ impl Engine {
     }
 
     /// Partitions are back from a long call; the calls that waited for them.
-    pub fn take_back(&mut self, partitions: Vec<Partition>) -> Result<Vec<Batch>, Fatal> {
+    pub fn take_back(&mut self, partitions: Vec<Partition>) -> Result<Vec<Batch>, FatalError> {
         let ids: Vec<PartitionId> = partitions.iter().map(|partition| partition.id).collect();
         self.take_in(partitions);
         for &id in &ids {
@@ -297,7 +297,7 @@ impl Engine {
     #[inline(always)]
     fn run_sampled(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
         now_us: i64,
@@ -309,7 +309,7 @@ impl Engine {
     }
 
     #[inline]
-    fn run_call(&mut self, registered: &Registered, batch: &Batch, call: &Call, now_us: i64) -> CallOutcome {
+    fn run_call(&mut self, registered: &RegisteredProcedure, batch: &Batch, call: &Call, now_us: i64) -> CallOutcome {
         if self.round_bytes > limits::ROUND_EFFECT_BYTES_MAX {
             return refuse(
                 batch,
@@ -318,7 +318,7 @@ impl Engine {
             );
         }
         // The topic names the next procedure in a moment; carried out now, the records were dead letters.
-        if call.form == Form::Ingest && registered.is_former() {
+        if call.form == PayloadKind::Ingest && registered.is_former() {
             return refuse(batch, call, "the topic's procedure is being replaced; please try again");
         }
         let others_bytes = self.round_bytes - self.open_effect_bytes(call.target);
@@ -341,7 +341,7 @@ impl Engine {
     #[cold]
     fn run_measured(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
         now_us: i64,
@@ -367,7 +367,7 @@ impl Engine {
 
     fn run_single(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
         id: PartitionId,
@@ -380,8 +380,8 @@ impl Engine {
             return refuse(batch, call, NOT_LEADER);
         }
         match call.form {
-            Form::Parameters => partition.run(registered, batch, call, now_us, &self.running),
-            Form::Ingest => {
+            PayloadKind::Parameters => partition.run(registered, batch, call, now_us, &self.running),
+            PayloadKind::Ingest => {
                 let counters = &mut self.counters;
                 let mut count = |ran| counters.count(call.procedure, ran);
                 let mut observer = Observer { running: &self.running, count: &mut count };
@@ -391,7 +391,7 @@ impl Engine {
     }
 
     /// Takes the next event of the log. Replies leave with the next flush.
-    pub fn hear(&mut self, event: &LogEvent) -> Result<(), Fatal> {
+    pub fn hear(&mut self, event: &LogEvent) -> Result<(), FatalError> {
         match event {
             LogEvent::Commit(entry) => self.commit(entry),
             LogEvent::TenureStart(tenure) => self.notify_all(|_| PartitionEvent::TenureStart(*tenure)),
@@ -403,30 +403,30 @@ impl Engine {
         }
     }
 
-    fn commit(&mut self, entry: &CommittedEntry) -> Result<(), Fatal> {
+    fn commit(&mut self, entry: &CommittedEntry) -> Result<(), FatalError> {
         let index = entry.position.index;
         self.rounds.pop_front_if(|own| *own == index);
         let parts = match entry.kind {
             EntryKind::Block => round::decode(&entry.data, self.ring.partitions()),
             EntryKind::Empty | EntryKind::Members(_) => Ok(Vec::new()),
         };
-        let mut parts = parts.map_err(|error| Fatal::Round { index, error })?.into_iter().peekable();
+        let mut parts = parts.map_err(|error| FatalError::Round { index, error })?.into_iter().peekable();
         self.notify_all(|id| {
             PartitionEvent::Commit(entry.position, parts.next_if(|part| part.partition == id))
         })
     }
 
     /// A partition goes on from another node's snapshot, unless it has come that far by itself.
-    pub fn install(&mut self, id: PartitionId, mut state: Box<PartitionState>) -> Result<(), Fatal> {
+    pub fn install(&mut self, id: PartitionId, mut state: Box<PartitionState>) -> Result<(), FatalError> {
         state.store.set_home(self.ring.clone(), id);
         self.notify(id, PartitionEvent::Snapshot(state))
     }
 
-    fn notify_all(&mut self, mut event: impl FnMut(PartitionId) -> PartitionEvent) -> Result<(), Fatal> {
+    fn notify_all(&mut self, mut event: impl FnMut(PartitionId) -> PartitionEvent) -> Result<(), FatalError> {
         (0..self.ring.partitions()).try_for_each(|id| self.notify(id, event(id)))
     }
 
-    fn notify(&mut self, id: PartitionId, event: PartitionEvent) -> Result<(), Fatal> {
+    fn notify(&mut self, id: PartitionId, event: PartitionEvent) -> Result<(), FatalError> {
         if let Some(partition) = &mut self.partitions[usize::from(id)] {
             return partition.hear(event, &mut self.reply_batcher);
         }
@@ -452,7 +452,7 @@ impl Engine {
     }
 
     /// The newest that a partition here has heard of. Those of another executor may not have yet.
-    fn tenure(&self) -> Option<Tenure> {
+    fn tenure(&self) -> Option<LeaderEpoch> {
         self.partitions().filter_map(Partition::tenure).max()
     }
 
@@ -473,13 +473,13 @@ impl Engine {
         }
     }
 
-    fn step_down(&mut self, is_over: impl Fn(Tenure) -> bool) {
+    fn step_down(&mut self, is_over: impl Fn(LeaderEpoch) -> bool) {
         let deposed = self.partitions.iter_mut().flatten().filter(|p| p.tenure().is_some_and(&is_over));
         deposed.for_each(|partition| partition.step_down(&mut self.reply_batcher));
     }
 
     /// `None`: the tenure is over.
-    fn cut_blocks(&mut self, log: &mut dyn ReplicatedLog, tenure: Tenure) -> Option<()> {
+    fn cut_blocks(&mut self, log: &mut dyn ReplicatedLog, tenure: LeaderEpoch) -> Option<()> {
         const HEADERS_BYTES: usize = 32;
         let blocks = self.partitions().filter(|partition| partition.has_block());
         let bytes: usize = blocks.map(|partition| HEADERS_BYTES + partition.open_effect_bytes()).sum();
@@ -500,7 +500,7 @@ impl Engine {
     }
 
     /// One proof serves all partitions. `None`: the tenure is over.
-    fn cut_reads(&mut self, log: &mut dyn ReplicatedLog, tenure: Tenure) -> Option<()> {
+    fn cut_reads(&mut self, log: &mut dyn ReplicatedLog, tenure: LeaderEpoch) -> Option<()> {
         if self.partitions().any(Partition::has_only_reads) {
             let proof = log.prove(tenure)?;
             for partition in self.partitions.iter_mut().flatten().filter(|p| p.has_only_reads()) {
@@ -522,7 +522,7 @@ impl Engine {
         self.cut(log);
         let proof = match freshness {
             Freshness::Latest => self.tenure().and_then(|tenure| log.prove(tenure)),
-            Freshness::Local => Some(ProofRequest::Needless),
+            Freshness::Local => Some(ReadIndexRequest::Needless),
         };
         let Some(proof) = proof else { return };
         for partition in self.partitions.iter_mut().flatten() {
@@ -539,7 +539,7 @@ impl Engine {
         &mut self,
         log: &mut dyn ReplicatedLog,
         partition: PartitionId,
-        place: &SlicePlace,
+        place: &SliceCursor,
         publish: PublishSlice,
     ) {
         self.cut(log);

@@ -1,6 +1,6 @@
 //! What goes by itself: rows of `USING TTL` tables, the oldest rows of streams, old sessions. In small steps,
 //! each an ordinary transaction of the partition's leader, so that replicas and views see ordinary deletes.
-//! For decisions, with their labels and reviews, [`Lifetimes`] says when.
+//! For decisions, with their labels and reviews, [`DecisionRetention`] says when.
 //!
 //! Runs on: executor threads, once a tick. It never knows: clocks, IO.
 
@@ -10,14 +10,14 @@ use std::ops::Bound;
 use tollgate_procedures::{
     Registry,
     builtin::{self, exports},
-    rules::Lifetimes,
+    rules::DecisionRetention,
 };
 use tollgate_schema::{
-    catalog::{Catalog, Organisation, TableDef, TableId, TableKind, Ttl},
+    catalog::{Catalog, TableOrganization, TableDef, TableId, TableKind, Ttl},
     dynamic,
     record::column_value,
     row::{RowBuf, RowRef},
-    store::{Store, SweepPlace, key},
+    store::{Store, SweepCursor, key},
     types::Type,
     value::Value,
 };
@@ -29,12 +29,12 @@ pub struct Retention {
     pub stream_rows: u64,
     /// How long a session is known.
     pub sessions_us: i64,
-    pub exports: Vec<KeepForExport>,
+    pub exports: Vec<ExportRetention>,
 }
 
 /// Rows of a stream that wait for an export go beyond [`Retention::stream_rows`], up to a limit.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct KeepForExport {
+pub struct ExportRetention {
     pub export: String,
     /// In upper case.
     pub stream: String,
@@ -69,13 +69,13 @@ impl Retention {
 /// Where expiry stands in one partition.
 #[derive(Debug)]
 pub(crate) struct Expiry {
-    tables: Vec<Expiring>,
+    tables: Vec<TtlTable>,
     streams: Vec<TableId>,
 }
 
 /// What expiry did to one table of one partition, since the start and in its last go.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Expired {
+pub struct ExpiryCounts {
     pub table: TableId,
     pub rows: u64,
     pub last_rows: u64,
@@ -85,18 +85,18 @@ pub struct Expired {
 
 /// One table with a TTL.
 #[derive(Debug)]
-struct Expiring {
+struct TtlTable {
     table: TableId,
     ttl: Ttl,
     /// Position of an index that begins with the TTL column, and so leads to the oldest rows.
     index: Option<usize>,
     /// Where the walk goes on, when there is no such index.
-    place: SweepPlace,
+    place: SweepCursor,
     /// What the last go has left of its walk for the next ticks.
     pages_left: usize,
     /// When the next go may begin.
     due_us: i64,
-    expired: Expired,
+    expired: ExpiryCounts,
 }
 
 /// Pages looked through in one go when no index leads to the expired rows: about half a megabyte.
@@ -113,12 +113,12 @@ impl Expiry {
         let tables = all().filter_map(|(def, table)| {
             let ttl = def.ttl.clone().filter(|_| matches!(def.kind, TableKind::Table(_)))?;
             let index = index_on(def, ttl.column);
-            let expired = Expired { table, ..Expired::default() };
-            Some(Expiring {
+            let expired = ExpiryCounts { table, ..ExpiryCounts::default() };
+            Some(TtlTable {
                 table,
                 ttl,
                 index,
-                place: SweepPlace::default(),
+                place: SweepCursor::default(),
                 pages_left: 0,
                 due_us: i64::MIN,
                 expired,
@@ -138,7 +138,7 @@ impl Expiry {
     }
 
     /// What was done to each table with a TTL.
-    pub(crate) fn expired(&self) -> impl Iterator<Item = Expired> {
+    pub(crate) fn expired(&self) -> impl Iterator<Item = ExpiryCounts> {
         self.tables.iter().map(|expiring| expiring.expired)
     }
 
@@ -185,7 +185,7 @@ fn index_on(def: &TableDef, column: usize) -> Option<usize> {
     indexes.chain(uniques).position(|columns| columns.first() == Some(&column))
 }
 
-impl Expiring {
+impl TtlTable {
     fn run(&mut self, store: &mut Store, registry: &Registry, now_us: i64) {
         let interval_us = 1_000_000 / i64::from(self.ttl.max_frequency.max(1));
         // The clock may have been set back.
@@ -222,7 +222,7 @@ impl Expiring {
             }
             None => {
                 let (lifetimes, column) = (
-                    Lifetimes::of(self.table, store, registry.policies(), registry.catalog()),
+                    DecisionRetention::of(self.table, store, registry.policies(), registry.catalog()),
                     self.ttl.column,
                 );
                 self.through_walk(store, batch, |row| match &lifetimes {
@@ -313,7 +313,7 @@ fn bounds(column_type: Type, cutoff: i64) -> Option<(Vec<u8>, Vec<u8>)> {
 /// again.
 fn delete(store: &mut Store, table: TableId, def: &TableDef, row: RowRef<'_>) -> bool {
     let outcome = match def.kind {
-        TableKind::Table(Organisation::History { .. }) => store.expire(table, row),
+        TableKind::Table(TableOrganization::History { .. }) => store.expire(table, row),
         _ => dynamic::delete_row(store, table, row),
     };
     if let Err(error) = &outcome {
@@ -456,7 +456,7 @@ mod tests {
         let mut world = World::new();
         let table = world.id("UNPACED");
         let is_within =
-            |store: &Store, pages| store.sweep(table, SweepPlace::default(), pages, &mut |_| true).is_none();
+            |store: &Store, pages| store.sweep(table, SweepCursor::default(), pages, &mut |_| true).is_none();
         // One expired row lies on the last page of the first go, and one behind it.
         for pages in [SWEEP_PAGES_MAX - 1, SWEEP_PAGES_MAX] {
             while is_within(&world.store, pages) {
@@ -499,7 +499,7 @@ mod tests {
         let indexed = world.id("INDEXED");
         let told = world.expiry.expired().find(|told| told.table == indexed).unwrap();
         let last_us = world.now_us;
-        assert_eq!(told, Expired { table: indexed, rows: 160, last_rows: 40, last_us });
+        assert_eq!(told, ExpiryCounts { table: indexed, rows: 160, last_rows: 40, last_us });
         assert_eq!(world.expired("INDEXED").0, 840, "an hour of silence is not made up for at once");
     }
 
@@ -520,12 +520,12 @@ mod tests {
         let mut rng = SmallRng::seed_from_u64(3);
         let mut world = World::new();
         let stream = world.id("TOLD");
-        let of = |export: &str, backlog_rows_max| KeepForExport {
+        let of = |export: &str, backlog_rows_max| ExportRetention {
             export: export.to_string(),
             stream: "TOLD".to_string(),
             backlog_rows_max,
         };
-        let other = KeepForExport { stream: "OTHER".to_string(), ..of("far", u64::MAX) };
+        let other = ExportRetention { stream: "OTHER".to_string(), ..of("far", u64::MAX) };
         let keep = Retention { exports: vec![of("near", 80), of("far", 200), other], ..KEEP };
         let mut positions = [0, 0];
         for n in 0..1_000u64 {

@@ -32,7 +32,7 @@ pub enum FailureKind {
 
 /// The parameter that does not fit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WrongParameter {
+pub struct InvalidParameter {
     pub name: String,
     /// From 0.
     pub position: usize,
@@ -42,7 +42,7 @@ pub struct WrongParameter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub kind: FailureKind,
-    pub parameter: Option<WrongParameter>,
+    pub parameter: Option<InvalidParameter>,
     /// The reason, without the parameter's name.
     pub text: String,
 }
@@ -67,7 +67,7 @@ impl Failure {
             Abort::User(text) => Failure::new(FailureKind::Aborted, text),
             Abort::Parameter(ParameterError::Value { name, position, reason }) => Failure {
                 kind: FailureKind::Parameter,
-                parameter: Some(WrongParameter { name, position }),
+                parameter: Some(InvalidParameter { name, position }),
                 text: reason,
             },
             Abort::Parameter(error) => Failure::new(FailureKind::Parameter, error.to_string()),
@@ -103,7 +103,7 @@ impl Failure {
 /// The reason, for people.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(WrongParameter { name, position }) = &self.parameter {
+        if let Some(InvalidParameter { name, position }) = &self.parameter {
             write!(f, "parameter {name} (position {position}): ")?;
         }
         f.write_str(&self.text)

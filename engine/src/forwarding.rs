@@ -12,7 +12,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
 };
-use tollgate_cluster::consensus::Tenure;
+use tollgate_cluster::consensus::LeaderEpoch;
 
 /// The step of a request that is a single call, whose receipt is therefore its complete response.
 pub const ONLY_STEP: u64 = u64::MAX;
@@ -56,14 +56,14 @@ pub type CommittedSteps = FxHashMap<u64, Vec<u8>>;
 
 /// One forwarding connection, as the leader sees it. It closes permanently when leadership is lost.
 pub struct Channel {
-    tenure: Tenure,
+    tenure: LeaderEpoch,
     is_closed: AtomicBool,
     resubmitted: Mutex<FxHashMap<u64, CommittedSteps>>,
 }
 
 impl Channel {
     /// Opens a channel. `receipts` belong to the requests that the follower is about to resubmit on it.
-    pub fn new(tenure: Tenure, receipts: &[u8]) -> Channel {
+    pub fn new(tenure: LeaderEpoch, receipts: &[u8]) -> Channel {
         let mut resubmitted = FxHashMap::<u64, CommittedSteps>::default();
         for Receipt { request, step, reply } in Receipt::read_all(receipts) {
             resubmitted.entry(request).or_default().insert(step, reply.to_vec());
@@ -71,7 +71,7 @@ impl Channel {
         Channel { tenure, is_closed: AtomicBool::new(false), resubmitted: Mutex::new(resubmitted) }
     }
 
-    pub fn is_open_in(&self, tenure: Option<Tenure>) -> bool {
+    pub fn is_open_in(&self, tenure: Option<LeaderEpoch>) -> bool {
         tenure == Some(self.tenure) && !self.is_closed.load(Ordering::Acquire)
     }
 

@@ -22,7 +22,7 @@ use crate::call::PartitionId;
 
 /// What stands before the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head<'a> {
+pub struct IngestHeader<'a> {
     pub topic: i64,
     pub part: i32,
     pub producer: i64,
@@ -66,7 +66,7 @@ pub struct IngestWriter {
 }
 
 impl IngestWriter {
-    pub fn new(head: &Head<'_>) -> IngestWriter {
+    pub fn new(head: &IngestHeader<'_>) -> IngestWriter {
         let mut bytes = Vec::with_capacity(4096);
         bytes.extend_from_slice(&head.topic.to_le_bytes());
         bytes.extend_from_slice(&head.part.to_le_bytes());
@@ -116,9 +116,9 @@ pub(crate) struct IngestReader<'a> {
 }
 
 impl<'a> IngestReader<'a> {
-    pub(crate) fn new(bytes: &'a [u8]) -> (Head<'a>, IngestReader<'a>) {
+    pub(crate) fn new(bytes: &'a [u8]) -> (IngestHeader<'a>, IngestReader<'a>) {
         let mut reader = IngestReader { rest: bytes };
-        let mut head = Head {
+        let mut head = IngestHeader {
             topic: i64::from_le_bytes(reader.number()),
             part: i32::from_le_bytes(reader.number()),
             producer: i64::from_le_bytes(reader.number()),
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn a_feed_reads_back() {
-        let head = Head {
+        let head = IngestHeader {
             topic: 7,
             part: 3,
             producer: -1,

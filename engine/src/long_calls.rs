@@ -48,13 +48,13 @@ impl ShortProcedures {
 pub(crate) struct LongCalls {
     procedures: Arc<ShortProcedures>,
     /// By partition; the last one is for calls over all partitions.
-    places: Vec<Place>,
+    places: Vec<PartitionQueue>,
     /// Places where something waits or that are away.
     busy: usize,
 }
 
 #[derive(Default)]
-struct Place {
+struct PartitionQueue {
     /// The call that is next to run alone.
     next: Option<Batch>,
     is_away: bool,
@@ -63,7 +63,7 @@ struct Place {
     waiting_bytes: usize,
 }
 
-impl Place {
+impl PartitionQueue {
     fn is_busy(&self) -> bool {
         self.is_away || self.next.is_some()
     }
@@ -71,7 +71,7 @@ impl Place {
 
 impl LongCalls {
     pub(crate) fn new(procedures: Arc<ShortProcedures>, partitions: u16) -> LongCalls {
-        let places = (0..=partitions).map(|_| Place::default()).collect();
+        let places = (0..=partitions).map(|_| PartitionQueue::default()).collect();
         LongCalls { procedures, places, busy: 0 }
     }
 
@@ -208,7 +208,7 @@ fn alone(batch: &Batch, call: &Call) -> Batch {
 mod tests {
     use super::*;
     use crate::{
-        call::{Arrival, Form, ReplySink},
+        call::{Arrival, PayloadKind, ReplySink},
         failure::FailedCall,
     };
     use tollgate_procedures::transit;
@@ -224,7 +224,7 @@ mod tests {
             handle: 0,
             procedure,
             target,
-            form: Form::Parameters,
+            form: PayloadKind::Parameters,
             parameters: 0..bytes.len() as u32,
             identity: None,
         };

@@ -17,29 +17,29 @@ pub(crate) mod ingest;
 use super::{
     block,
     call::{Batch, Call, PartitionId},
-    expiry::{Expired, Expiry, Retention},
+    expiry::{ExpiryCounts, Expiry, Retention},
     failure::{Failure, FailureKind},
     high_watermarks::{HighWatermarks, PartitionHighWatermarks, WatermarkAdvance},
     idempotency::{self, CommittedCall, KeyState},
     replies::Replies,
     round::RoundError,
-    running::Running,
+    running::CallTracker,
 };
 use crate::limits;
 use tollgate_cluster::{
-    consensus::{Digest, Tenure},
+    consensus::{Digest, LeaderEpoch},
     planted_bug::PlantedBug,
     replica::Position,
 };
 use tollgate_procedures::{
     Abort, Registry, Results, Tx, builtin::logs, interrupt::Interrupted, procedure::Code,
-    registry::Registered, transaction::Decision,
+    registry::RegisteredProcedure, transaction::Decision,
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     codec::response,
     fingerprint::LegacyCatalogs,
-    store::{CatalogChangeError, EffectError, Frozen, HistorySlice, Mark, Scope, Store, WriteError},
+    store::{CatalogChangeError, EffectError, ReadSnapshot, HistorySlice, Savepoint, Scope, Store, WriteError},
 };
 
 pub(crate) use ingest::Observer;
@@ -53,7 +53,7 @@ pub use tollgate_procedures::abort::panic_text;
 
 /// Why a partition cannot go on; the process ends, for going on would be to answer from a wrong state.
 #[derive(Debug, thiserror::Error)]
-pub enum Fatal {
+pub enum FatalError {
     #[error("partition {partition}, log index {index}: {error}")]
     Block { partition: PartitionId, index: u64, error: block::BlockError },
     #[error("partition {partition}, log index {index}: {error}")]
@@ -94,7 +94,7 @@ impl CallOutcome {
 pub struct Partition {
     pub id: PartitionId,
     /// While calls may run here.
-    tenure: Option<Tenure>,
+    tenure: Option<LeaderEpoch>,
     store: Store,
     /// For blocks of before catalogues were part of the data.
     legacy: Arc<LegacyCatalogs>,
@@ -109,7 +109,7 @@ pub struct Partition {
     /// Ticks since the last tenure ended.
     idle_ticks: u32,
     /// Undo reaches back to here: the end of the last committed block.
-    committed: Mark,
+    committed: Savepoint,
     /// The store holds what `pending` and `open` say, beyond the committed prefix.
     ahead: bool,
     /// The last committed entry that the rows have.
@@ -138,21 +138,21 @@ struct OpenBlock {
 
 struct PendingBlock {
     position: Position,
-    end: Mark,
+    end: Savepoint,
     /// Streams and logs that it makes longer.
     grown: WatermarkAdvance,
     replies: Replies,
 }
 
 /// A view of the rows as they stand at a position of the log.
-pub struct FrozenAt {
+pub struct PositionedSnapshot {
     pub partition: PartitionId,
     pub position: Position,
     pub timestamp_us: i64,
-    pub rows: Frozen,
+    pub rows: ReadSnapshot,
 }
 
-impl FrozenAt {
+impl PositionedSnapshot {
     /// Reads all rows. Views are left out: they are made of the others.
     pub fn digest(&self) -> Digest {
         let tables = self.rows.catalog().tables.iter().zip(0..).filter(|(table, _)| !table.is_view());
@@ -165,7 +165,7 @@ impl FrozenAt {
 }
 
 /// Takes a frozen view once it is committed.
-pub type Publish = Arc<dyn Fn(FrozenAt) + Send + Sync>;
+pub type Publish = Arc<dyn Fn(PositionedSnapshot) + Send + Sync>;
 
 /// Takes a slice of a history once it is committed; `None`: its walk can't go on.
 pub type PublishSlice = Box<dyn FnOnce(Option<HistorySlice>) + Send>;
@@ -226,7 +226,7 @@ impl Partition {
         self.tenure.is_some()
     }
 
-    pub(crate) fn tenure(&self) -> Option<Tenure> {
+    pub(crate) fn tenure(&self) -> Option<LeaderEpoch> {
         self.tenure
     }
 
@@ -267,11 +267,11 @@ impl Partition {
     /// Runs one call and keeps its reply with the open block. `running`: where those who watch it see it.
     pub(crate) fn run(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
         now_us: i64,
-        running: &Running,
+        running: &CallTracker,
     ) -> CallOutcome {
         if let Some(ran) = self.repeat(registered, batch, call) {
             return ran;
@@ -319,10 +319,10 @@ impl Partition {
     #[inline]
     fn execute(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         parameters: &[u8],
         timestamp_us: i64,
-        running: &Running,
+        running: &CallTracker,
     ) -> Result<(u16, Decision), Abort> {
         let Code::Single(code) = &registered.procedure.code else {
             unreachable!("the front end sends only procedures of one partition here")
@@ -358,7 +358,7 @@ impl Partition {
     #[inline]
     pub(crate) fn repeat(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
     ) -> Option<CallOutcome> {
@@ -382,7 +382,7 @@ impl Partition {
     /// Keeps the reply to a call that had an identity, as a part of its transaction.
     pub(crate) fn keep_session(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
         reply: &[u8],
@@ -481,7 +481,7 @@ impl Partition {
     }
 
     /// What expiry did to each table with a TTL, but for the server's own.
-    pub fn expired(&self) -> impl Iterator<Item = Expired> {
+    pub fn expired(&self) -> impl Iterator<Item = ExpiryCounts> {
         let catalog = self.store.catalog();
         self.expiry.expired().filter(|expired| !catalog.table(expired.table).is_internal())
     }
@@ -526,7 +526,7 @@ pub(crate) fn reserve_reply(batch: &Batch, bytes: usize) -> Result<(), Abort> {
 }
 
 /// What a panic of a procedure's code means.
-pub(crate) fn abort_of_panic(panic: &(dyn std::any::Any + Send), running: &Running) -> Abort {
+pub(crate) fn abort_of_panic(panic: &(dyn std::any::Any + Send), running: &CallTracker) -> Abort {
     if panic.is::<Interrupted>() {
         return Abort::Interrupted(running.reason());
     }
@@ -534,7 +534,7 @@ pub(crate) fn abort_of_panic(panic: &(dyn std::any::Any + Send), running: &Runni
 }
 
 /// Whether a call that was undone is not answered, for it took long among others and begins again alone.
-pub(crate) fn begins_again(abort: &Abort, running: &Running) -> bool {
+pub(crate) fn begins_again(abort: &Abort, running: &CallTracker) -> bool {
     matches!(abort, Abort::Interrupted(_)) && !running.is_alone()
 }
 

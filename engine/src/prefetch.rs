@@ -5,10 +5,10 @@
 //! foresee.
 
 use super::{
-    call::{Batch, Call, Form, PartitionId, Target},
+    call::{Batch, Call, PayloadKind, PartitionId, Target},
     partition::Partition,
 };
-use tollgate_procedures::{Kind, registry::Registered};
+use tollgate_procedures::{Kind, registry::RegisteredProcedure};
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
     store::{Extent, KeyTag, RowPrefetch, Store, key, prefetch_line},
@@ -28,7 +28,7 @@ const HINTS_PER_GAIN_MAX: usize = 8;
 /// A call whose turn comes.
 #[derive(Clone, Copy)]
 pub(crate) struct UpcomingCall<'a> {
-    registered: &'a Registered,
+    registered: &'a RegisteredProcedure,
     parameters: &'a [u8],
     /// `None`: nothing is asked for.
     partition: Option<PartitionId>,
@@ -36,11 +36,11 @@ pub(crate) struct UpcomingCall<'a> {
 
 impl<'a> UpcomingCall<'a> {
     #[inline]
-    pub(crate) fn of_call(registered: &'a Registered, batch: &'a Batch, call: &Call) -> UpcomingCall<'a> {
+    pub(crate) fn of_call(registered: &'a RegisteredProcedure, batch: &'a Batch, call: &Call) -> UpcomingCall<'a> {
         let parameters = batch.parameters(call);
         (0..2).for_each(|line| prefetch_line(parameters.as_ptr().wrapping_add(BYTES_AHEAD + 64 * line)));
         match (call.target, call.form) {
-            (Target::Partition(id), Form::Parameters) => {
+            (Target::Partition(id), PayloadKind::Parameters) => {
                 UpcomingCall::in_partition(registered, id, parameters)
             }
             _ => UpcomingCall { registered, parameters, partition: None },
@@ -50,7 +50,7 @@ impl<'a> UpcomingCall<'a> {
     /// `parameters`: those of a call, or something else.
     #[inline]
     pub(crate) fn in_partition(
-        registered: &'a Registered,
+        registered: &'a RegisteredProcedure,
         id: PartitionId,
         parameters: &'a [u8],
     ) -> UpcomingCall<'a> {
@@ -164,12 +164,12 @@ mod tests {
     use super::*;
     use std::cell::Cell;
     use tollgate_procedures::{Abort, Procedure, Registry, Tx};
-    use tollgate_schema::{catalog::TableId, store::GroupAhead};
+    use tollgate_schema::{catalog::TableId, store::GroupPrefetch};
 
     thread_local!(static HINTS: Cell<usize> = const { Cell::new(0) });
 
     /// It foresees a group for any call with parameters.
-    fn hint(store: &Store, _tables: &[TableId], parameters: &[u8]) -> Option<GroupAhead> {
+    fn hint(store: &Store, _tables: &[TableId], parameters: &[u8]) -> Option<GroupPrefetch> {
         HINTS.set(HINTS.get() + 1);
         parameters.first()?;
         store.prefetch_group(store.catalog().find("names")?, parameters)

@@ -13,7 +13,7 @@ use tollgate_procedures::{interrupt::Interrupt, registry::ProcedureId};
 #[derive(Default)]
 // Its executor writes here at each call: nobody else may have anything in the same cache lines.
 #[repr(align(128))]
-pub struct Running {
+pub struct CallTracker {
     /// [`RunningCall`] in one number; 0: nothing runs.
     call: AtomicU64,
     last: AtomicU32,
@@ -27,7 +27,7 @@ pub struct Running {
 /// A call that runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunningCall {
-    /// Of this place, for [`Running::end`]; no two calls in a row have the same.
+    /// Of this place, for [`CallTracker::end`]; no two calls in a row have the same.
     pub number: u64,
     /// `None`: all.
     pub partition: Option<PartitionId>,
@@ -36,10 +36,10 @@ pub struct RunningCall {
 
 const ALL: PartitionId = PartitionId::MAX;
 
-impl Running {
+impl CallTracker {
     /// Of a call that has its partitions for itself: when it is ended, its caller is told.
-    pub fn alone() -> Running {
-        Running { is_alone: true, ..Running::default() }
+    pub fn alone() -> CallTracker {
+        CallTracker { is_alone: true, ..CallTracker::default() }
     }
 
     pub fn is_alone(&self) -> bool {
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn what_was_written_down_is_read() {
-        let running = Running::default();
+        let running = CallTracker::default();
         assert_eq!(running.call(), None);
         for (partition, procedure) in [(Some(0), 0), (Some(3), 7), (None, u16::MAX)] {
             let number = running.begin(partition, procedure);

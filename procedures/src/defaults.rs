@@ -127,7 +127,7 @@ struct Task {
 }
 
 /// What a call gives.
-struct Given {
+struct CallInput {
     /// One for each parameter: of a column that was left out its default.
     values: Vec<Value>,
     /// Columns that were left out.
@@ -173,7 +173,7 @@ impl Task {
         }
     }
 
-    fn read(&self, bytes: &[u8], now_us: i64) -> Result<Given, Abort> {
+    fn read(&self, bytes: &[u8], now_us: i64) -> Result<CallInput, Abort> {
         let def = self.catalog.table(self.table);
         let columns = self.parameter_columns();
         let mut reader = ParamReader::new(bytes).map_err(ParameterError::from)?;
@@ -184,7 +184,7 @@ impl Task {
         if !(least..=columns.len()).contains(&reader.total()) {
             return Err(ParameterError::count(&def.name, columns.len(), reader.total()).into());
         }
-        let mut given = Given { values: Vec::with_capacity(columns.len()), omitted: Vec::new() };
+        let mut given = CallInput { values: Vec::with_capacity(columns.len()), omitted: Vec::new() };
         for (position, &number) in columns.iter().enumerate() {
             let column = &def.columns[number];
             let raw = reader.next_param().map_err(ParameterError::from)?.unwrap_or(RawParam::Omitted);
@@ -207,8 +207,8 @@ impl Task {
         Ok(given)
     }
 
-    fn write(&self, store: &mut Store, given: &Given, now_us: i64) -> Result<i64, Abort> {
-        let Given { values, omitted } = given;
+    fn write(&self, store: &mut Store, given: &CallInput, now_us: i64) -> Result<i64, Abort> {
+        let CallInput { values, omitted } = given;
         let def = self.catalog.table(self.table);
         let columns = def.visible().len();
         match self.action {

@@ -6,7 +6,7 @@ use crate::{
     abort::Abort,
     parameter::partition_of,
     procedure::{Code, Kind, Procedure},
-    registry::{Registered, Registry},
+    registry::{RegisteredProcedure, Registry},
     results::Results,
     rules::CompiledCatalog,
     sql,
@@ -71,7 +71,7 @@ impl Writer<'_, '_> {
         }
         let (name, values) = ddl::call_of(statement.rest()).map_err(Abort::Row)?;
         // A policy's parameters may have to become tokens, which only a front end does.
-        let is_plain = |found: &&Registered| !found.procedure.internal && found.policy.is_none();
+        let is_plain = |found: &&RegisteredProcedure| !found.procedure.internal && found.policy.is_none();
         let found = registry.find(name).map(|id| registry.get(id));
         match found.filter(is_plain) {
             Some(found) => return self.call(&found.procedure, Some(found), &values),
@@ -92,7 +92,7 @@ impl Writer<'_, '_> {
     fn call(
         &mut self,
         procedure: &Procedure,
-        registered: Option<&Registered>,
+        registered: Option<&RegisteredProcedure>,
         values: &[Value],
     ) -> Result<(), Abort> {
         let (mut parameters, mut answer) = (Vec::new(), Vec::new());

@@ -24,7 +24,7 @@ pub trait Message: Sized {
 }
 
 /// A call of a procedure of the server's own: its parameters.
-pub trait OwnCall: Message + 'static {
+pub trait SystemCall: Message + 'static {
     const NAME: &'static str;
     type Answer: Message;
 
@@ -90,7 +90,7 @@ macro_rules! own_call {
             struct $name { $($(#[$about_field])* $field: $type,)* }
         }
 
-        impl $crate::own_call::OwnCall for $name {
+        impl $crate::own_call::SystemCall for $name {
             const NAME: &'static str = $procedure;
             type Answer = $answer;
 
@@ -105,7 +105,7 @@ pub(crate) use {message, own_call};
 
 impl Procedure {
     /// A procedure of the server's own, in one partition.
-    pub(crate) fn own<C: OwnCall>(
+    pub(crate) fn own<C: SystemCall>(
         code: impl Fn(&mut Tx<'_>, C) -> Result<C::Answer, Abort> + Send + Sync + 'static,
     ) -> Procedure {
         let code = Code::Single(Box::new(move |tx, parameters, results| {
@@ -116,7 +116,7 @@ impl Procedure {
     }
 
     /// A procedure of the server's own, in all partitions.
-    pub(crate) fn own_everywhere<C: OwnCall>(
+    pub(crate) fn own_everywhere<C: SystemCall>(
         code: impl Fn(&mut MultiTx<'_>, C) -> Result<C::Answer, Abort> + Send + Sync + 'static,
     ) -> Procedure {
         let code = Code::Multi(Box::new(move |tx, parameters, results| {
@@ -127,7 +127,7 @@ impl Procedure {
     }
 }
 
-fn read_call<C: OwnCall>(parameters: &[u8]) -> Result<C, Abort> {
+fn read_call<C: SystemCall>(parameters: &[u8]) -> Result<C, Abort> {
     let mut from = BytesMut::from(parameters);
     let call = C::read(&mut from).filter(|_| from.is_empty());
     call.ok_or_else(|| Abort::Internal(format!("{} can't read how it was called", C::NAME)))

@@ -14,7 +14,7 @@ use crate::{
 use tollgate_schema::{
     catalog::TableId,
     codec::params::{ParamError, ParamReader},
-    store::{GroupAhead, Store},
+    store::{GroupPrefetch, Store},
 };
 
 /// Where a procedure runs.
@@ -39,7 +39,7 @@ type MultiCode = Box<dyn Fn(&mut MultiTx<'_>, &[u8], &mut Results<'_>) -> Result
 /// of rows and the group of a view that it needs then. Changes no answer: a wrong guess costs time. `tables`:
 /// the store's number of each table of the procedure's schema. While it mostly answers `None`, few calls are
 /// shown to it.
-pub type Foresee = fn(store: &Store, tables: &[TableId], parameters: &[u8]) -> Option<GroupAhead>;
+pub type PrefetchHook = fn(store: &Store, tables: &[TableId], parameters: &[u8]) -> Option<GroupPrefetch>;
 
 /// The code of a procedure; its parameters arrive as the bytes the caller sent.
 pub enum Code {
@@ -67,7 +67,7 @@ pub struct Procedure {
     /// Whether it looks at the strings of those rows, too.
     pub reads_strings: bool,
     /// What else a call will look at, seen from those rows.
-    pub prefetch_hint: Option<Foresee>,
+    pub prefetch_hint: Option<PrefetchHook>,
     /// Names of its rules: bit n of [`Decision::hits`](crate::transaction::Decision) is the n-th.
     pub rules: Vec<String>,
     pub code: Code,
@@ -141,7 +141,7 @@ impl Procedure {
     }
 
     /// Says what a call will look at beyond [`Procedure::touching`].
-    pub fn foreseeing(mut self, prefetch_hint: Foresee) -> Procedure {
+    pub fn foreseeing(mut self, prefetch_hint: PrefetchHook) -> Procedure {
         self.prefetch_hint = Some(prefetch_hint);
         self
     }

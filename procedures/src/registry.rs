@@ -66,7 +66,7 @@ pub enum RegistryError {
 
 /// A procedure with the tables it works on.
 #[derive(Clone)]
-pub struct Registered {
+pub struct RegisteredProcedure {
     /// Its position.
     pub id: ProcedureId,
     pub procedure: Arc<Procedure>,
@@ -103,10 +103,10 @@ enum Origin {
     Former,
 }
 
-/// A procedure derived from the catalog, with its origin and its [`Registered::policy`].
+/// A procedure derived from the catalog, with its origin and its [`RegisteredProcedure::policy`].
 type Derived = (Arc<Procedure>, Origin, Option<Arc<Policy>>);
 
-impl Registered {
+impl RegisteredProcedure {
     /// Returns the rules to attach to this procedure's transactions.
     #[inline]
     pub fn rule_evaluator(&self) -> Option<&dyn RuleEvaluator> {
@@ -182,7 +182,7 @@ pub struct Registry {
     /// What the schemas declare.
     declared: Arc<Catalog>,
     catalog: Arc<Catalog>,
-    procedures: Vec<Registered>,
+    procedures: Vec<RegisteredProcedure>,
     exact: FxHashMap<String, ProcedureId>,
     folded: FxHashMap<String, ProcedureId>,
     /// Procedures by the paths of the HTTP port that their policies have.
@@ -400,7 +400,7 @@ impl Registry {
         let (tables, token_columns) =
             (tables.into(), self.token_columns.clone().filter(|_| origin != Origin::Pack));
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
-        self.procedures.push(Registered {
+        self.procedures.push(RegisteredProcedure {
             id,
             procedure,
             tables,
@@ -548,7 +548,7 @@ impl Registry {
             return Err(RegistryError::TooManyProcedures);
         }
         for (schema, Schema { tables, .. }) in self.schemas.iter().enumerate() {
-            let written_for = |registered: &&Registered| registered.origin == Origin::Schema(schema);
+            let written_for = |registered: &&RegisteredProcedure| registered.origin == Origin::Schema(schema);
             let procedures = self.procedures.iter().filter(written_for);
             let procedures: Vec<&str> =
                 procedures.map(|registered| registered.procedure.name.as_str()).take(3).collect();
@@ -677,17 +677,17 @@ impl Registry {
     }
 
     #[inline]
-    pub fn get(&self, id: ProcedureId) -> &Registered {
+    pub fn get(&self, id: ProcedureId) -> &RegisteredProcedure {
         &self.procedures[id as usize]
     }
 
     /// By their ids; those of tables that were dropped, too.
-    pub fn procedures(&self) -> &[Registered] {
+    pub fn procedures(&self) -> &[RegisteredProcedure] {
         &self.procedures
     }
 
     /// Those that are found by their names.
-    pub fn named(&self) -> impl Iterator<Item = &Registered> {
+    pub fn named(&self) -> impl Iterator<Item = &RegisteredProcedure> {
         self.procedures.iter().filter(|registered| registered.origin != Origin::Former)
     }
 

@@ -1,7 +1,7 @@
 //! What a user may do: permissions, grants of single procedures and topics, and `ALLOW` in the DDL. Every
 //! port asks here, so the answer is the same on all. It never knows how anybody has logged in.
 
-use crate::registry::Registered;
+use crate::registry::RegisteredProcedure;
 use serde::{Deserialize, Serialize};
 use std::{
     fmt,
@@ -131,12 +131,12 @@ impl From<Grant> for String {
     }
 }
 
-/// The number of procedures whose authorization [`Rights`] caches.
+/// The number of procedures whose authorization [`Privileges`] caches.
 pub(crate) const CALL_CACHE_SLOTS: usize = 32;
 
 /// All that some roles may do together; by default, nothing.
 #[derive(Debug, Default)]
-pub struct Rights {
+pub struct Privileges {
     permissions: u16,
     roles: Vec<String>,
     procedures: Vec<String>,
@@ -152,9 +152,9 @@ fn is_among(names: &[String], wanted: &str) -> bool {
     names.iter().any(|name| name == wanted || name.eq_ignore_ascii_case(wanted))
 }
 
-impl Rights {
-    pub fn new(roles: Vec<String>, grants: impl IntoIterator<Item = Grant>) -> Rights {
-        let mut rights = Rights { roles, ..Rights::default() };
+impl Privileges {
+    pub fn new(roles: Vec<String>, grants: impl IntoIterator<Item = Grant>) -> Privileges {
+        let mut rights = Privileges { roles, ..Privileges::default() };
         for grant in grants {
             match grant {
                 Grant::Permission(permission) => rights.permissions |= permission.bits(),
@@ -167,8 +167,8 @@ impl Rights {
     }
 
     /// Of everybody, on a node without users.
-    pub fn all() -> Rights {
-        Rights::new(Vec::new(), [Grant::Permission(Permission::Admin)])
+    pub fn all() -> Privileges {
+        Privileges::new(Vec::new(), [Grant::Permission(Permission::Admin)])
     }
 
     pub fn roles(&self) -> &[String] {
@@ -181,7 +181,7 @@ impl Rights {
     }
 
     /// Returns whether these rights include every grant of `other`, including those from `ALLOW` clauses.
-    pub fn includes(&self, other: &Rights, catalog: &Catalog) -> bool {
+    pub fn includes(&self, other: &Privileges, catalog: &Catalog) -> bool {
         let has_all =
             |own: &[String], names: &[String]| own == names || names.iter().all(|name| is_among(own, name));
         let of_topics = catalog.topics.iter().map(|topic| &topic.allow);
@@ -196,7 +196,7 @@ impl Rights {
 
     /// `catalog`: that of the procedure's registry.
     #[inline]
-    pub fn may_call(&self, catalog: &Catalog, procedure: &Registered) -> bool {
+    pub fn may_call(&self, catalog: &Catalog, procedure: &RegisteredProcedure) -> bool {
         let place = &self.allowed[usize::from(procedure.id) % self.allowed.len()];
         if place.load(Ordering::Relaxed) == procedure.serial {
             return true;
@@ -209,7 +209,7 @@ impl Rights {
     }
 
     #[cold]
-    fn is_granted(&self, catalog: &Catalog, procedure: &Registered) -> bool {
+    fn is_granted(&self, catalog: &Catalog, procedure: &RegisteredProcedure) -> bool {
         let name = &procedure.procedure.name;
         self.has(procedure.permission())
             || is_among(&self.procedures, name)
@@ -224,7 +224,7 @@ impl Rights {
     }
 
     /// `procedure`: the one that the topic's records call, if they do.
-    pub fn may_write(&self, catalog: &Catalog, topic: &str, procedure: Option<&Registered>) -> bool {
+    pub fn may_write(&self, catalog: &Catalog, topic: &str, procedure: Option<&RegisteredProcedure>) -> bool {
         let in_general = || match procedure {
             Some(procedure) => self.may_call(catalog, procedure),
             None => self.has(Permission::StreamWrite),

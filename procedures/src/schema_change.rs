@@ -27,7 +27,7 @@ use tollgate_schema::{
     dynamic,
     expression::check_row_cost,
     record::decode_row,
-    store::{Frozen, NextCatalog, Preparation, ReplacedTables, RowCounts, Store},
+    store::{ReadSnapshot, NextCatalog, Preparation, ReplacedTables, RowCounts, Store},
     task::{TaskDef, TaskScope},
     value::Value,
 };
@@ -254,7 +254,7 @@ impl SchemaChange {
     pub fn prepare(
         &mut self,
         partition: u16,
-        view: Frozen,
+        view: ReadSnapshot,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, String> {
         let prepared = lock(&self.prepared[usize::from(partition)]).catch_up(view, pause);

@@ -18,7 +18,7 @@ use tollgate_schema::{
     types::Type,
 };
 use tollgate_sql::{
-    ChangeSize, Datum, Environment, ErrorKind, Partitions, PlanBudget, Query, Script, Setting, SqlError,
+    ChangeSize, Datum, Environment, ErrorKind, Partitions, PlanBudget, Query, Script, PlanContext, SqlError,
     SqlType, Statement, Usage, cast, describe_view, limits::ARRAY_BYTES_MAX, plan,
 };
 
@@ -53,7 +53,7 @@ pub(crate) fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<Stri
         Some(format!("procedure {} would not run: {error}", declaration.name))
     });
     let reason = procedure.or_else(|| {
-        let fault = |view, catalog, budget| describe_view(view, &Setting::new(catalog), budget).err();
+        let fault = |view, catalog, budget| describe_view(view, &PlanContext::new(catalog), budget).err();
         let was_sound = |view| !before.query_views.contains(view) || fault(view, before, earlier).is_none();
         let error = after
             .query_views
@@ -69,7 +69,7 @@ pub(crate) fn view_warnings(catalog: &Catalog) -> impl Iterator<Item = String> {
     let faults = catalog
         .query_views
         .iter()
-        .filter_map(|view| describe_view(view, &Setting::new(catalog), &PlanBudget::default()).err());
+        .filter_map(|view| describe_view(view, &PlanContext::new(catalog), &PlanBudget::default()).err());
     faults.map(|error| format!("a view can't be read: {}", error.message))
 }
 
@@ -93,7 +93,7 @@ fn compile(
         })?;
         *key = catalog.table(clause.table).columns[clause.column].column_type.into();
     }
-    let plans = plan(&script, &Setting { types: &types, ..Setting::new(catalog) })?;
+    let plans = plan(&script, &PlanContext { types: &types, ..PlanContext::new(catalog) })?;
     let (mut writes, mut is_replicated) = (false, true);
     for statement in &plans.statements {
         match statement {

@@ -5,7 +5,7 @@
 
 use crate::{
     abort::Abort,
-    own_call::{OwnCall, own_call},
+    own_call::{SystemCall, own_call},
     procedure::Procedure,
     transaction::{MultiTx, Tx},
 };
@@ -117,13 +117,13 @@ impl Drop for Ticket<'_> {
 
 /// The procedures for the tasks left there.
 pub(crate) fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
-    fn in_partition<C: OwnCall<Answer = Vec<i64>> + 'static>(
+    fn in_partition<C: SystemCall<Answer = Vec<i64>> + 'static>(
         tasks: Arc<Tasks>,
         number: fn(C) -> i64,
     ) -> Procedure {
         Procedure::own(move |tx: &mut Tx<'_>, call| tasks.run(number(call), &mut [tx.store_mut()]))
     }
-    fn everywhere<C: OwnCall<Answer = Vec<i64>> + 'static>(
+    fn everywhere<C: SystemCall<Answer = Vec<i64>> + 'static>(
         tasks: Arc<Tasks>,
         number: fn(C) -> i64,
     ) -> Procedure {

@@ -11,7 +11,7 @@
 
 use crate::{
     abort::{Abort, panic_text},
-    own_call::{Message, OwnCall},
+    own_call::{Message, SystemCall},
     parameter::{FromParameter, ParameterError, partition_of},
     procedure::{Code, Kind},
     registry::{ProcedureId, Registry},
@@ -32,7 +32,7 @@ use tollgate_schema::{
     codec::{Cursor, ParamReader, ParamWriter, RawParam, TableReader},
     record,
     ring::Ring,
-    store::{Frozen, Mark, Scope, Store},
+    store::{ReadSnapshot, Savepoint, Scope, Store},
     value::{Value, compare},
 };
 
@@ -177,7 +177,7 @@ impl Database {
     }
 
     /// Calls a procedure of the server's own that runs in all partitions.
-    pub(crate) fn call_own<C: OwnCall>(&mut self, call: &C) -> Result<C::Answer, Abort> {
+    pub(crate) fn call_own<C: SystemCall>(&mut self, call: &C) -> Result<C::Answer, Abort> {
         let mut parameters = Vec::new();
         call.write(&mut parameters);
         let answer = self.run_bytes(self.find(C::NAME), &parameters, 0..self.stores.len())?;
@@ -194,7 +194,7 @@ impl Database {
     }
 
     /// A view of each partition.
-    pub(crate) fn freeze(&self) -> Vec<Frozen> {
+    pub(crate) fn freeze(&self) -> Vec<ReadSnapshot> {
         self.stores.iter().map(Store::freeze).collect()
     }
 
@@ -246,7 +246,7 @@ impl Database {
         self.last_us = self.next_us();
         let (now_us, seed) = (self.last_us, self.last_us as u64);
         let stores = &mut self.stores[partitions];
-        let marks: Vec<Mark> = stores.iter().map(Store::mark).collect();
+        let marks: Vec<Savepoint> = stores.iter().map(Store::mark).collect();
         let scope = if procedure.kind == Kind::Multi { Scope::All } else { Scope::One };
         for store in stores.iter_mut() {
             store.guard(scope);

@@ -16,7 +16,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tollgate_schema::{
     ddl, record,
     row::RowBuf,
-    store::{Frozen, Preparation, RowCounts, Store},
+    store::{ReadSnapshot, Preparation, RowCounts, Store},
     value::Value,
 };
 
@@ -164,7 +164,7 @@ impl Work {
         table: u16,
         per_batch: usize,
         messages: &Receiver<Message>,
-        views: &Sender<Frozen>,
+        views: &Sender<ReadSnapshot>,
         followed: &Sender<(Box<Preparation>, bool)>,
     ) -> (Box<Preparation>, f64) {
         let (mut next, mut longest) = (now(), 0f64);
@@ -192,7 +192,7 @@ impl Work {
 
 fn prepare(
     mut preparation: Box<Preparation>,
-    views: &Receiver<Frozen>,
+    views: &Receiver<ReadSnapshot>,
     followed: &Receiver<(Box<Preparation>, bool)>,
     messages: &Sender<Message>,
 ) {

@@ -73,8 +73,8 @@ pub struct TableDef {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum TableKind {
-    /// How its rows are kept is [`Organisation`].
-    Table(Organisation),
+    /// How its rows are kept is [`TableOrganization`].
+    Table(TableOrganization),
     /// Insert-only, numbered by offset. `key`: columns of the message key. `topic`: where it is published.
     Stream {
         key: Vec<usize>,
@@ -85,7 +85,7 @@ pub enum TableKind {
 
 /// How the rows of a table are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Organisation {
+pub enum TableOrganization {
     /// By primary key, hashed.
     Keyed,
     /// No primary key, and an index that begins with the partitioning column followed by a TIMESTAMP column:
@@ -428,7 +428,7 @@ impl TableDef {
             name: format!("{DROPPED_PREFIX}{id}"),
             layout: Layout::new([column.column_type]),
             columns: vec![column],
-            kind: TableKind::Table(Organisation::Heap),
+            kind: TableKind::Table(TableOrganization::Heap),
             partition_column: None,
             primary_key: None,
             uniques: Vec::new(),

@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    catalog::{Organisation, TableDef, TableId, TableKind},
+    catalog::{TableOrganization, TableDef, TableId, TableKind},
     record::{self, ColumnWriter, RowError},
     row::{Layout, RowBuf, RowRef, Slot},
     store::{
@@ -212,7 +212,7 @@ pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> 
     }
     let has_updates = changes.iter().any(|change| change.new.is_some());
     match def.kind {
-        TableKind::Table(Organisation::History { key, time }) if has_updates => {
+        TableKind::Table(TableOrganization::History { key, time }) if has_updates => {
             let changes = last_first(store, table, &shape::key_columns(def, &[key, time]), changes);
             let changes = changes.iter().map(Cow::as_ref);
             rewrite(store, table, changes.clone(), changes.rev())
@@ -284,7 +284,7 @@ fn last_first<'c>(
 /// history lie together by.
 pub fn lookup_columns(table: &TableDef) -> &[usize] {
     match (&table.kind, &table.primary_key) {
-        (TableKind::Table(Organisation::History { key, .. }), _) => std::slice::from_ref(key),
+        (TableKind::Table(TableOrganization::History { key, .. }), _) => std::slice::from_ref(key),
         (_, key) => key.as_ref().map_or(&[], |key| &key.columns),
     }
 }
@@ -301,7 +301,7 @@ pub fn visit_rows<E: From<DynamicError>>(
 ) -> Result<(), E> {
     let encoded = encode_key(store.catalog().table(table), key)?;
     match store.catalog().table(table).kind {
-        TableKind::Table(Organisation::History { .. }) => {
+        TableKind::Table(TableOrganization::History { .. }) => {
             store.history_bytes(table, &encoded).try_for_each(visit)
         }
         _ => store.find(table, &encoded).map_or(Ok(()), |id| visit(store.row(table, id))),

@@ -2,7 +2,7 @@
 //! catalogue (`docs/FORMAT.md`, "Fingerprint of a catalogue"). Pure.
 
 use crate::{
-    catalog::{Catalog, Organisation, TableDef, TableKind},
+    catalog::{Catalog, TableOrganization, TableDef, TableKind},
     ddl,
     value::Value,
 };
@@ -25,9 +25,9 @@ pub fn fingerprint(catalog: &Catalog) -> u32 {
 /// How the rows of a table lie together.
 fn organisation(table: &TableDef) -> String {
     match table.kind {
-        TableKind::Table(Organisation::Keyed) => "keyed".to_string(),
-        TableKind::Table(Organisation::History { key, time }) => format!("history {key} {time}"),
-        TableKind::Table(Organisation::Heap) => "heap".to_string(),
+        TableKind::Table(TableOrganization::Keyed) => "keyed".to_string(),
+        TableKind::Table(TableOrganization::History { key, time }) => format!("history {key} {time}"),
+        TableKind::Table(TableOrganization::Heap) => "heap".to_string(),
         TableKind::Stream { .. } => "stream".to_string(),
         TableKind::View(_) => "view".to_string(),
     }

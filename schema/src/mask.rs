@@ -2,7 +2,7 @@
 //! are.
 
 use crate::{
-    catalog::{Aggregate, Catalog, ColumnDef, GroupExpr, Organisation, TableDef, TableId, TableKind},
+    catalog::{Aggregate, Catalog, ColumnDef, GroupExpr, TableOrganization, TableDef, TableId, TableKind},
     record::{decode_row, encode_row},
     row::{RowBuf, RowRef},
     types::Type,
@@ -86,7 +86,7 @@ pub fn has_personal_order(catalog: &Catalog, id: TableId) -> bool {
     let is_personal = |column: &usize| table.columns[*column].personal;
     match &table.kind {
         TableKind::View(view) => Mask::of(catalog, id).is_some() || has_personal_order(catalog, view.source),
-        TableKind::Table(Organisation::History { key, time }) => is_personal(key) || is_personal(time),
+        TableKind::Table(TableOrganization::History { key, time }) => is_personal(key) || is_personal(time),
         _ => table
             .primary_key
             .iter()

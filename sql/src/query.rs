@@ -25,7 +25,7 @@ pub struct Query {
 
 /// Which partitions a statement needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum PartitionScope {
     /// It reads no table.
     None,
     /// Any one does, for it reads replicated tables only.
@@ -34,28 +34,28 @@ pub enum Reach {
     All,
 }
 
-impl Reach {
+impl PartitionScope {
     /// What both need.
     #[must_use]
-    pub fn and(self, other: Reach) -> Reach {
+    pub fn and(self, other: PartitionScope) -> PartitionScope {
         match (self, other) {
-            (Reach::None, reach) | (reach, Reach::None) | (Reach::Any, reach) | (reach, Reach::Any) => reach,
+            (PartitionScope::None, reach) | (reach, PartitionScope::None) | (PartitionScope::Any, reach) | (reach, PartitionScope::Any) => reach,
             _ if self == other => self,
-            _ => Reach::All,
+            _ => PartitionScope::All,
         }
     }
 
     /// The partition of a key, if that is known before the statement runs.
-    pub(crate) fn of_key(key: &Expr, ring: &Ring) -> Reach {
-        let Expr::Literal(key) = key else { return Reach::All };
-        partition_of(key, ring).map_or(Reach::Any, Reach::One)
+    pub(crate) fn of_key(key: &Expr, ring: &Ring) -> PartitionScope {
+        let Expr::Literal(key) = key else { return PartitionScope::All };
+        partition_of(key, ring).map_or(PartitionScope::Any, PartitionScope::One)
     }
 
-    pub(crate) fn of_scan(scan: &Scan, ring: &Ring) -> Reach {
+    pub(crate) fn of_scan(scan: &Scan, ring: &Ring) -> PartitionScope {
         match &scan.placement {
-            Placement::Replicated => Reach::Any,
-            Placement::Key(key) => Reach::of_key(key, ring),
-            Placement::All | Placement::Parts => Reach::All,
+            Placement::Replicated => PartitionScope::Any,
+            Placement::Key(key) => PartitionScope::of_key(key, ring),
+            Placement::All | Placement::Parts => PartitionScope::All,
         }
     }
 }
@@ -102,9 +102,9 @@ impl Query {
         tables
     }
 
-    pub fn reach(&self, ring: &Ring) -> Reach {
-        let mut reach = Reach::None;
-        visit_scans(&self.node, &mut |scan| reach = reach.and(Reach::of_scan(scan, ring)));
+    pub fn reach(&self, ring: &Ring) -> PartitionScope {
+        let mut reach = PartitionScope::None;
+        visit_scans(&self.node, &mut |scan| reach = reach.and(PartitionScope::of_scan(scan, ring)));
         reach
     }
 

@@ -4,7 +4,7 @@
 //! come in, and then the stores. It never knows where either comes from.
 
 use crate::{
-    ChangeSize, Environment, ErrorKind, Partitions, Reach, SqlError, Write,
+    ChangeSize, Environment, ErrorKind, Partitions, PartitionScope, SqlError, Write,
     error::Result,
     execute::{Context, scan::StoredRow, sort},
     plan::{Path, Placement},
@@ -13,7 +13,7 @@ use crate::{
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
     ring::Ring,
-    store::{Frozen, PageNumber, Store, TablePages},
+    store::{ReadSnapshot, PageNumber, Store, TablePages},
 };
 
 /// Rows beyond a LIMIT that are kept in place of those that others change meanwhile.
@@ -21,15 +21,15 @@ const SPARE_ROWS: usize = 1_000;
 
 /// The statements of one transaction, with the rows that were found for them so far.
 pub struct Transaction {
-    statements: Vec<(Write, Vec<Findings>)>,
+    statements: Vec<(Write, Vec<MatchedRows>)>,
     home: Option<u16>,
     /// Of the partitions that it runs in, in their order, when rows were last looked for.
-    views: Vec<Frozen>,
+    views: Vec<ReadSnapshot>,
 }
 
 /// The rows of one partition that a statement is to change, as they were when they were found.
 #[derive(Default)]
-struct Findings {
+struct MatchedRows {
     rows: Vec<(PageNumber, FoundRow)>,
     bytes: usize,
     /// There may be more: these are as many as LIMIT asks for, and some to spare.
@@ -49,10 +49,10 @@ struct Search<'s, 'c> {
 
 impl Transaction {
     pub fn new(writes: Vec<Write>, catalog: &Catalog, ring: &Ring) -> Transaction {
-        let home = match writes.iter().map(|write| write.reach(catalog, ring)).fold(Reach::Any, Reach::and) {
-            Reach::One(partition) => Some(partition),
-            Reach::None | Reach::Any => Some(0),
-            Reach::All => None,
+        let home = match writes.iter().map(|write| write.reach(catalog, ring)).fold(PartitionScope::Any, PartitionScope::and) {
+            PartitionScope::One(partition) => Some(partition),
+            PartitionScope::None | PartitionScope::Any => Some(0),
+            PartitionScope::All => None,
         };
         Transaction {
             statements: writes.into_iter().map(|write| (write, Vec::new())).collect(),
@@ -73,7 +73,7 @@ impl Transaction {
 
     /// Looks for the rows to change, but only where something has changed since the last time. `views` are of
     /// the partitions that it runs in, in their order. Answers how many rows it looked at.
-    pub fn look(&mut self, views: Vec<Frozen>, environment: &mut Environment<'_>) -> Result<usize> {
+    pub fn look(&mut self, views: Vec<ReadSnapshot>, environment: &mut Environment<'_>) -> Result<usize> {
         let (mut looks, mut bytes) = (0, 0);
         for (write, findings) in &mut self.statements {
             let Some(change) = walk_of(write) else { continue };
@@ -142,12 +142,12 @@ impl<'s, 'c> Search<'s, 'c> {
     /// Every partition has all rows of a replicated table, so those are looked for in one.
     fn update<'p>(
         &mut self,
-        findings: &mut Vec<Findings>,
+        findings: &mut Vec<MatchedRows>,
         now: impl ExactSizeIterator<Item = TablePages<'p>>,
-        before: &[Frozen],
+        before: &[ReadSnapshot],
     ) -> Result<()> {
         let is_replicated = matches!(self.change.scan.placement, Placement::Replicated);
-        findings.resize_with(if is_replicated { 1 } else { now.len() }, Findings::default);
+        findings.resize_with(if is_replicated { 1 } else { now.len() }, MatchedRows::default);
         let mut size = ChangeSize::default();
         for (partition, (findings, now)) in findings.iter_mut().zip(now).enumerate() {
             self.update_partition(
@@ -164,7 +164,7 @@ impl<'s, 'c> Search<'s, 'c> {
     fn update_partition(
         &mut self,
         partition: usize,
-        findings: &mut Findings,
+        findings: &mut MatchedRows,
         now: TablePages<'_>,
         before: Option<TablePages<'_>>,
     ) -> Result<()> {

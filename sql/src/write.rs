@@ -3,7 +3,7 @@
 //! has to.
 
 use crate::{
-    Constraint, Datum, Environment, ErrorKind, Partitions, Reach, SqlError, Usage,
+    Constraint, Datum, Environment, ErrorKind, Partitions, PartitionScope, SqlError, Usage,
     error::Result,
     execute::{Context, Flow, Frame, scan::StoredRow, sort},
     expression::Expr,
@@ -132,13 +132,13 @@ impl Write {
         tables
     }
 
-    pub fn reach(&self, catalog: &Catalog, ring: &Ring) -> Reach {
+    pub fn reach(&self, catalog: &Catalog, ring: &Ring) -> PartitionScope {
         let mut reach = match (&self.action, catalog.table(self.table).partition_column) {
-            _ if catalog.is_replicated(self.table) => Reach::All,
+            _ if catalog.is_replicated(self.table) => PartitionScope::All,
             (Action::Insert(insert), Some(column)) => insert.reach(column, ring),
-            _ => Reach::Any,
+            _ => PartitionScope::Any,
         };
-        self.visit_scans(&mut |scan| reach = reach.and(Reach::of_scan(scan, ring)));
+        self.visit_scans(&mut |scan| reach = reach.and(PartitionScope::of_scan(scan, ring)));
         reach
     }
 
@@ -349,12 +349,12 @@ impl Write {
 
 impl Insert {
     /// Where the rows go, as far as that is written out. `column` is the partitioning column.
-    fn reach(&self, column: usize, ring: &Ring) -> Reach {
+    fn reach(&self, column: usize, ring: &Ring) -> PartitionScope {
         let (Node::Values { rows, slots }, Expr::Slot(slot)) = (&self.source, &self.cells[column]) else {
-            return Reach::of_key(&self.cells[column], ring);
+            return PartitionScope::of_key(&self.cells[column], ring);
         };
-        let Some(position) = slots.iter().position(|other| other == slot) else { return Reach::All };
-        rows.iter().map(|row| Reach::of_key(&row[position], ring)).fold(Reach::Any, Reach::and)
+        let Some(position) = slots.iter().position(|other| other == slot) else { return PartitionScope::All };
+        rows.iter().map(|row| PartitionScope::of_key(&row[position], ring)).fold(PartitionScope::Any, PartitionScope::and)
     }
 }
 

@@ -4,7 +4,7 @@ use super::{
     Progress,
     manifest::{Manifest, Piece, StoredFile, parse_piece_name},
     protocol,
-    target::{Missing, Target, in_parallel},
+    target::{NotFound, Target, in_parallel},
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -37,7 +37,7 @@ pub struct Archive<'a> {
 }
 
 /// What a new backup need not copy.
-pub struct Held {
+pub struct ExistingFiles {
     /// Each whole up to its length.
     pub files: Vec<StoredFile>,
     /// Pieces of the newest backup that are missing or damaged, by name: what is wrong with each.
@@ -45,7 +45,7 @@ pub struct Held {
 }
 
 /// What a state is restored from.
-pub struct Chosen<'a> {
+pub struct RestoreSource<'a> {
     /// The backup that reaches the moment.
     pub backup: &'a Manifest,
     /// Of the log, without a gap.
@@ -107,7 +107,7 @@ impl<'a> Archive<'a> {
 
     /// The files of the newest backup, and what one that was cut off has left of others. All of it is read:
     /// what a new backup takes over is never damaged, or all that follow would be.
-    pub fn held(&self, progress: &mut dyn Progress) -> Result<Held> {
+    pub fn held(&self, progress: &mut dyn Progress) -> Result<ExistingFiles> {
         let newest = self.newest_files();
         progress.begin("checking", newest.iter().map(StoredFile::bytes).sum());
         let (mut files, mut damaged) = (BTreeMap::new(), BTreeMap::new());
@@ -137,7 +137,7 @@ impl<'a> Archive<'a> {
         for file in files.iter_mut().filter(|file| !newest.contains(file)) {
             file.mark = self.mark(file)?;
         }
-        Ok(Held { files, damaged })
+        Ok(ExistingFiles { files, damaged })
     }
 
     /// Of the newest backup.
@@ -254,7 +254,7 @@ impl<'a> Archive<'a> {
     }
 
     /// The files for a moment; without one, for the end of the newest backup.
-    pub fn choose(&self, until_us: Option<i64>) -> Result<Chosen<'_>> {
+    pub fn choose(&self, until_us: Option<i64>) -> Result<RestoreSource<'_>> {
         let newest = self.backups.last().with_context(|| {
             let damaged = self.damaged.values().map(|damage| format!(": {damage}"));
             format!("there is no whole backup in {}{}", self.target.describe(), damaged.collect::<String>())
@@ -262,7 +262,7 @@ impl<'a> Archive<'a> {
         if until_us.is_none_or(|until_us| until_us > newest.taken_us)
             && let Some((_, damage)) = self.damaged.range(newest.name()..).next_back()
         {
-            let latest = super::Moment(newest.taken_us);
+            let latest = super::PointInTime(newest.taken_us);
             bail!("{damage}. The backup before it reaches up to {latest}: --until {latest} restores that");
         }
         let place = match until_us {
@@ -270,10 +270,10 @@ impl<'a> Archive<'a> {
             Some(until_us) => self.backups.partition_point(|backup| backup.taken_us < until_us),
         };
         let backup = self.backups.get(place);
-        let latest = || format!("the newest backup reaches up to {}", super::Moment(newest.taken_us));
+        let latest = || format!("the newest backup reaches up to {}", super::PointInTime(newest.taken_us));
         let backup = backup.with_context(latest)?;
         let mut chosen =
-            Chosen { backup, segments: backup.segments().collect(), snapshots: backup.snapshots().collect() };
+            RestoreSource { backup, segments: backup.segments().collect(), snapshots: backup.snapshots().collect() };
         let Some(before) = place.checked_sub(1).filter(|_| until_us.is_some()) else { return Ok(chosen) };
         let before = &self.backups[before];
         if !is_continued(before, backup) {
@@ -314,7 +314,7 @@ fn verify(target: &dyn Target, name: &str, piece: Piece, read: Result<Bytes>) ->
             Ok(content)
         }
         Ok(_) => Err(PieceError::Corrupt(format!("{name} in {} is damaged", target.describe()))),
-        Err(error) if error.is::<Missing>() => Err(PieceError::Corrupt(format!("{error:#}"))),
+        Err(error) if error.is::<NotFound>() => Err(PieceError::Corrupt(format!("{error:#}"))),
         Err(error) => Err(PieceError::Unavailable(format!("{error:#}"))),
     }
 }

@@ -46,9 +46,9 @@ impl Progress for () {
 
 /// A moment as people write it and `restore --until` reads it: microseconds since 1970, in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moment(pub i64);
+pub struct PointInTime(pub i64);
 
-impl fmt::Display for Moment {
+impl fmt::Display for PointInTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}Z", timestamp::Display(self.0).to_string().replace(' ', "T"))
     }

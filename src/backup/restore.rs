@@ -3,12 +3,12 @@
 //! it.
 
 use super::{
-    Moment, Progress,
-    archive::{Archive, Chosen, PieceError},
+    PointInTime, Progress,
+    archive::{Archive, RestoreSource, PieceError},
     manifest::StoredFile,
     opened::{self, Contents},
     target::{ROOT_ENTRY, ensure_apart, make_directory},
-    timeline::{Plan, Refusal, Timeline},
+    timeline::{Plan, TimelineError, Timeline},
 };
 use crate::node::directory::{NO_COMPILED_SCHEMAS, RESTORED};
 use anyhow::{Context, Result, bail, ensure};
@@ -28,7 +28,7 @@ use tollgate_cluster::{
 /// A state that can be restored: all that it needs was read and verified.
 pub struct Restorable<'a> {
     archive: &'a Archive<'a>,
-    chosen: Chosen<'a>,
+    chosen: RestoreSource<'a>,
     pub plan: Plan,
     /// Snapshots that are damaged; older ones and more of the log are used instead.
     pub damaged: Vec<String>,
@@ -165,10 +165,10 @@ impl<'a> Restorable<'a> {
 /// Reads and verifies chosen files: how to make a state of them, and which snapshots are damaged.
 fn plan(
     archive: &Archive<'_>,
-    chosen: &Chosen<'_>,
+    chosen: &RestoreSource<'_>,
     until_us: Option<i64>,
     progress: &mut dyn Progress,
-) -> Result<(Result<Plan, Refusal>, Vec<String>)> {
+) -> Result<(Result<Plan, TimelineError>, Vec<String>)> {
     let files = chosen.segments.iter().chain(&chosen.snapshots);
     progress.begin("checking", files.map(|file| file.bytes()).sum());
     let (mut snapshots, mut damaged, mut unavailable) = (Vec::new(), Vec::new(), None);
@@ -223,11 +223,11 @@ fn read_segment(
 
 /// `last_us`: time of the last change before the damage. Just before that, it does not matter what follows.
 fn damaged_log_advice(last_us: Option<i64>, taken_us: i64) -> String {
-    let taken = Moment(taken_us);
+    let taken = PointInTime(taken_us);
     match last_us {
         Some(last_us) => format!(
             "the backup of {taken} is damaged. Its log is whole for a while: try --until {}",
-            Moment(last_us - 1)
+            PointInTime(last_us - 1)
         ),
         None => format!("the backup of {taken} is damaged: restore an earlier one with --until"),
     }
@@ -235,12 +235,12 @@ fn damaged_log_advice(last_us: Option<i64>, taken_us: i64) -> String {
 
 /// Says what can be restored instead.
 fn explain(
-    refusal: Refusal,
+    refusal: TimelineError,
     archive: &Archive<'_>,
-    chosen: &Chosen<'_>,
+    chosen: &RestoreSource<'_>,
     progress: &mut dyn Progress,
 ) -> anyhow::Error {
-    let Refusal::TooEarly { earliest_us } = refusal else { return refusal.into() };
+    let TimelineError::TooEarly { earliest_us } = refusal else { return refusal.into() };
     let mut ranges = Vec::new();
     for (first, last) in archive.rows() {
         let earliest_us = if first.taken_us == chosen.backup.taken_us {
@@ -252,7 +252,7 @@ fn explain(
                 Err(error) => return error,
             }
         };
-        let range = |earliest_us| format!("from {} to {}", Moment(earliest_us), Moment(last.taken_us));
+        let range = |earliest_us| format!("from {} to {}", PointInTime(earliest_us), PointInTime(last.taken_us));
         ranges.extend(earliest_us.map(range));
     }
     anyhow::anyhow!("the backups lack that moment; there is every moment {}", ranges.join(", and "))

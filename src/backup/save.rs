@@ -27,7 +27,7 @@ const REQUEST_FILES_MAX: usize = 16_000;
 
 /// What became of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Saved {
+pub struct BackupSummary {
     /// Everything that was answered by then is in it.
     pub taken_us: i64,
     pub bytes: u64,
@@ -47,7 +47,7 @@ pub fn run(
     keep_s: Option<u64>,
     ask: &mut dyn FnMut(&Request) -> Result<Box<dyn Read>>,
     progress: &mut dyn Progress,
-) -> Result<Saved> {
+) -> Result<BackupSummary> {
     let mut archive = Archive::open(target)?;
     archive.ensure_sound()?;
     // Each would remove the pieces that the other is about to list.
@@ -73,7 +73,7 @@ pub fn run(
     progress.begin("copying", new_bytes);
     let known = archive.newest_files();
     let mut copy =
-        Copy { target, held: &held.files, known, answer: &mut *answer, ahead: Vec::new(), progress };
+        FileCopier { target, held: &held.files, known, answer: &mut *answer, ahead: Vec::new(), progress };
     for offered in &offer.files {
         let stored = copy.file(offered);
         backup.files.push(stored.with_context(|| {
@@ -90,7 +90,7 @@ pub fn run(
     archive.add(backup)?;
     let (backups, oldest_us) = (archive.backups().len(), archive.backups()[0].taken_us);
     let damaged = outcomes(&archive, &held.damaged);
-    Ok(Saved { taken_us, bytes, new_bytes, backups, oldest_us, damaged })
+    Ok(BackupSummary { taken_us, bytes, new_bytes, backups, oldest_us, damaged })
 }
 
 /// What became of damaged pieces, now that there is a new backup.
@@ -125,7 +125,7 @@ fn check(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target) -> Resul
 }
 
 /// Copying, file after file.
-struct Copy<'a> {
+struct FileCopier<'a> {
     target: &'a dyn Target,
     held: &'a [StoredFile],
     /// The files of the backup before.
@@ -136,7 +136,7 @@ struct Copy<'a> {
     progress: &'a mut dyn Progress,
 }
 
-impl Copy<'_> {
+impl FileCopier<'_> {
     fn file(&mut self, offered: &OfferedFile) -> Result<StoredFile> {
         let (file, from) = (&offered.file, offered.from);
         let held = self.held.iter().find(|held| held.name == file.name && held.bytes() == from);

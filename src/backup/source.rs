@@ -41,7 +41,7 @@ pub(crate) struct Source {
 }
 
 /// What the backup has, by name.
-type Held<'a> = BTreeMap<&'a str, &'a FileState>;
+type ExistingFiles<'a> = BTreeMap<&'a str, &'a FileState>;
 
 struct SnapshotFile {
     group: u32,
@@ -62,7 +62,7 @@ impl Source {
         let identity = directory::identity_for_backup(data_dir)?;
         // Only old data has one beside it.
         let schema = std::fs::read_to_string(data_dir.join("schema.sql")).unwrap_or_default();
-        let held: Held<'_> = request.files.iter().map(|file| (file.name.as_str(), file)).collect();
+        let held: ExistingFiles<'_> = request.files.iter().map(|file| (file.name.as_str(), file)).collect();
         for _ in 0..ATTEMPTS_MAX {
             let taken_us = clock::wall_us();
             // Snapshots first: none is ahead of the log (invariant 24).
@@ -110,7 +110,7 @@ impl Source {
         if !send(protocol::frame(&offer)) {
             return;
         }
-        let mut pace = Pace::new(bytes_per_second);
+        let mut pace = RateLimiter::new(bytes_per_second);
         for (file, offered) in self.files.iter().zip(&self.offer.files) {
             let mut from = offered.from;
             while from < offered.file.bytes {
@@ -167,7 +167,7 @@ fn covers(start: u64, partitions: u16, snapshots: &[(u32, u64)]) -> bool {
 }
 
 /// A file, from where the backup's own copy of it ends, if it has one.
-fn offer(name: String, file: &Arc<dyn DiskFile>, bytes: u64, held: &Held<'_>) -> Result<OfferedFile> {
+fn offer(name: String, file: &Arc<dyn DiskFile>, bytes: u64, held: &ExistingFiles<'_>) -> Result<OfferedFile> {
     let mark = |bytes| protocol::mark(bytes, &mut |at, buffer| file.read_at(at, buffer));
     let mut from = 0;
     if let Some(held) = held.get(name.as_str()).filter(|held| held.bytes <= bytes)
@@ -179,16 +179,16 @@ fn offer(name: String, file: &Arc<dyn DiskFile>, bytes: u64, held: &Held<'_>) ->
 }
 
 /// Spreads reading over time, so that the log's syncs stay quick.
-pub(super) struct Pace {
+pub(super) struct RateLimiter {
     bytes_per_second: u64,
     started: Instant,
     spent: u64,
 }
 
-impl Pace {
+impl RateLimiter {
     /// 0: no limit.
-    pub(super) fn new(bytes_per_second: u64) -> Pace {
-        Pace { bytes_per_second, started: clock::now(), spent: 0 }
+    pub(super) fn new(bytes_per_second: u64) -> RateLimiter {
+        RateLimiter { bytes_per_second, started: clock::now(), spent: 0 }
     }
 
     pub(super) fn spend(&mut self, bytes: u64) {

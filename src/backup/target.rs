@@ -2,7 +2,7 @@
 //! place, a bucket of an object store the other.
 
 use super::s3::Bucket;
-use crate::config::{BackupPlace, S3Config};
+use crate::config::{BackupDestination, S3Config};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use std::{
@@ -16,14 +16,14 @@ use tollgate_cluster::disk::{DirectoryLock, RealDisk};
 /// The store's definite answer that a file does not exist. Any other error says nothing about the file.
 #[derive(Debug, thiserror::Error)]
 #[error("it is missing")]
-pub struct Missing;
+pub struct NotFound;
 
 /// A place for backups. Names are `folder/file`, in ASCII; a file is at most some megabytes.
 pub trait Target: Sync {
     /// Writes a file. When this returns it is there, whole, and survives a power cut; it was not there
     /// before, or was damaged, or had the same content.
     fn put(&self, name: &str, content: &[u8]) -> Result<()>;
-    /// Reads a file. The error wraps [`Missing`] if the file does not exist.
+    /// Reads a file. The error wraps [`NotFound`] if the file does not exist.
     fn get(&self, name: &str) -> Result<Bytes>;
     /// Names and lengths of a folder's files, in order; none if there is no such folder.
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
@@ -38,18 +38,18 @@ pub trait Target: Sync {
 }
 
 /// Opens a place to restore from.
-pub fn to_read(place: &BackupPlace, s3: &S3Config) -> Result<Box<dyn Target>> {
+pub fn to_read(place: &BackupDestination, s3: &S3Config) -> Result<Box<dyn Target>> {
     match place {
-        BackupPlace::Directory(path) => Ok(Box::new(Directory::to_read(path)?)),
-        BackupPlace::Bucket { name, prefix } => Ok(Box::new(Bucket::new(name, prefix, s3)?)),
+        BackupDestination::Directory(path) => Ok(Box::new(Directory::to_read(path)?)),
+        BackupDestination::Bucket { name, prefix } => Ok(Box::new(Bucket::new(name, prefix, s3)?)),
     }
 }
 
 /// Opens a place to write backups to.
-pub fn to_write(place: &BackupPlace, s3: &S3Config) -> Result<Box<dyn Target>> {
+pub fn to_write(place: &BackupDestination, s3: &S3Config) -> Result<Box<dyn Target>> {
     match place {
-        BackupPlace::Directory(path) => Ok(Box::new(Directory::to_write(path)?)),
-        BackupPlace::Bucket { .. } => to_read(place, s3),
+        BackupDestination::Directory(path) => Ok(Box::new(Directory::to_write(path)?)),
+        BackupDestination::Bucket { .. } => to_read(place, s3),
     }
 }
 
@@ -186,7 +186,7 @@ impl Target for Directory {
         let path = self.path.join(name);
         let content = fs::read(&path).map_err(|error| match error.kind() {
             // If the whole folder is gone, the volume is probably not mounted.
-            ErrorKind::NotFound if path.parent().is_some_and(Path::is_dir) => anyhow::Error::new(Missing),
+            ErrorKind::NotFound if path.parent().is_some_and(Path::is_dir) => anyhow::Error::new(NotFound),
             _ => error.into(),
         });
         content.map(Bytes::from).with_context(|| format!("{} could not be read", path.display()))

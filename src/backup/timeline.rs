@@ -5,20 +5,20 @@
 //! that came later. In a log of layout 1 each partition has a group of its own; since then all follow one.
 //! There the log ends at an entry, for a member that catches up writes minutes of them into one record.
 
-use super::Moment;
+use super::PointInTime;
 use bytes::Bytes;
 use tollgate_cluster::{
     consensus::{FOUNDER, GROUP},
     log::{GroupAppend, LogStart, Membership, SnapshotMeta},
     replica::FOUNDING_INDEX,
-    snapshot::SnapshotHead,
+    snapshot::SnapshotHeader,
 };
 use tollgate_engine::{block, round};
 
 /// Why there is no state of a moment.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub(crate) enum Refusal {
-    #[error("the log and the snapshots go back to {}", Moment(*.earliest_us))]
+pub(crate) enum TimelineError {
+    #[error("the log and the snapshots go back to {}", PointInTime(*.earliest_us))]
     TooEarly { earliest_us: i64 },
     #[error("there is no usable snapshot of partition {0}, and the log does not go back to its beginning")]
     NoSnapshot(u32),
@@ -44,15 +44,15 @@ pub(crate) struct Timeline {
     seen_us: Option<i64>,
     /// When the first partition was made, empty.
     made_us: i64,
-    partitions: Vec<Course>,
-    refusal: Option<Refusal>,
+    partitions: Vec<PartitionTimeline>,
+    refusal: Option<TimelineError>,
 }
 
 /// What there is of one partition.
 #[derive(Default)]
-struct Course {
+struct PartitionTimeline {
     /// Usable ones, oldest first.
-    snapshots: Vec<SnapshotHead>,
+    snapshots: Vec<SnapshotHeader>,
     /// Where the log says first that it begins, and last.
     origin: Option<LogStart>,
     start_index: u64,
@@ -112,7 +112,7 @@ impl Timeline {
     /// `until_us`: changes up to then are wanted.
     pub(crate) fn new(
         partitions: u16,
-        snapshots: Vec<SnapshotHead>,
+        snapshots: Vec<SnapshotHeader>,
         made_us: i64,
         until_us: Option<i64>,
     ) -> Timeline {
@@ -120,7 +120,7 @@ impl Timeline {
             let mut snapshots: Vec<_> =
                 snapshots.iter().filter(|head| head.group == group).cloned().collect();
             snapshots.sort_by_key(|head| head.meta.index);
-            Course { snapshots, ..Course::default() }
+            PartitionTimeline { snapshots, ..PartitionTimeline::default() }
         };
         Timeline {
             until_us: until_us.unwrap_or(i64::MAX),
@@ -171,7 +171,7 @@ impl Timeline {
                 self.first_sequence = sequence;
                 for course in &mut self.partitions {
                     *course =
-                        Course { snapshots: std::mem::take(&mut course.snapshots), ..Course::default() };
+                        PartitionTimeline { snapshots: std::mem::take(&mut course.snapshots), ..PartitionTimeline::default() };
                 }
             }
             for (partition, course) in (0..).zip(&mut self.partitions) {
@@ -183,11 +183,11 @@ impl Timeline {
     }
 
     /// Notes the times of the blocks in an entry.
-    fn see(&mut self, sequence: u64, group: u32, data: &Bytes) -> Result<(), Refusal> {
+    fn see(&mut self, sequence: u64, group: u32, data: &Bytes) -> Result<(), TimelineError> {
         let blocks = if group == GROUP {
             let parts = round::decode(data, self.partitions.len() as u16);
             parts
-                .map_err(|error| Refusal::Round(sequence, error))?
+                .map_err(|error| TimelineError::Round(sequence, error))?
                 .into_iter()
                 .map(|part| part.block)
                 .collect()
@@ -195,7 +195,7 @@ impl Timeline {
             vec![data.clone()]
         };
         for block in &blocks {
-            let block = block::decode(block).map_err(|error| Refusal::Block(sequence, error))?;
+            let block = block::decode(block).map_err(|error| TimelineError::Block(sequence, error))?;
             self.seen_us = self.seen_us.max(Some(block.timestamp_us));
         }
         Ok(())
@@ -208,26 +208,26 @@ impl Timeline {
 
     /// Whether the rest of the log changes nothing.
     pub(crate) fn is_settled(&self) -> bool {
-        let is_settled = |course: &Course| course.from_us.is_some() || course.is_from_the_founding();
+        let is_settled = |course: &PartitionTimeline| course.from_us.is_some() || course.is_from_the_founding();
         self.ended && self.partitions.iter().all(is_settled)
     }
 
     /// All of the log was read, or enough.
-    pub(crate) fn finish(mut self) -> Result<Plan, Refusal> {
+    pub(crate) fn finish(mut self) -> Result<Plan, TimelineError> {
         if let Some(refusal) = self.refusal {
             return Err(refusal);
         }
         let mut earliest_us = i64::MIN;
         for (group, course) in (0..).zip(&mut self.partitions) {
-            let from_us = course.finish(self.made_us).ok_or(Refusal::NoSnapshot(group))?;
+            let from_us = course.finish(self.made_us).ok_or(TimelineError::NoSnapshot(group))?;
             earliest_us = earliest_us.max(from_us);
         }
         if self.until_us < earliest_us {
-            return Err(Refusal::TooEarly { earliest_us });
+            return Err(TimelineError::TooEarly { earliest_us });
         }
         let until_us = self.until_us;
         let bases: Vec<_> = self.partitions.iter().map(|course| course.base(until_us)).collect();
-        let newest = |(course, base): (&Course, &Base)| {
+        let newest = |(course, base): (&PartitionTimeline, &Base)| {
             let index = base.snapshot.as_ref()?.index;
             course.snapshots.iter().find(|head| head.meta.index == index).map(|head| head.state_us)
         };
@@ -245,7 +245,7 @@ impl Timeline {
     }
 }
 
-impl Course {
+impl PartitionTimeline {
     fn part(&mut self, part: &GroupAppend, last_wanted: Option<u64>, seen_us: Option<i64>) {
         if let Some(start) = part.start() {
             self.origin.get_or_insert_with(|| start.clone());
@@ -272,7 +272,7 @@ impl Course {
     }
 
     /// The oldest snapshot with all of the log behind it.
-    fn oldest(&self) -> Option<&SnapshotHead> {
+    fn oldest(&self) -> Option<&SnapshotHeader> {
         let first = self.first_index?;
         self.snapshots.iter().find(|head| head.meta.index + 1 >= first)
     }
@@ -299,7 +299,7 @@ impl Course {
     /// From the newest snapshot that has nothing later in it.
     fn base(&self, until_us: i64) -> Base {
         let first = self.first_index.expect("it was set when the log ended");
-        let usable = |head: &&SnapshotHead| {
+        let usable = |head: &&SnapshotHeader| {
             let index = head.meta.index;
             index + 1 >= first && index <= self.last_index && head.state_us <= until_us
         };

@@ -1,6 +1,6 @@
 //! Cluster-wide preconditions for DDL and rule deployments.
 
-use super::schema_change::SchemaRefusal;
+use super::schema_change::SchemaRejection;
 use crate::{
     config::{Config, replicated::ReplicatedConfig},
     peers::cluster::Cluster,
@@ -32,8 +32,8 @@ impl ChangeControl {
 
     /// Rejects new DDL and rules during a rolling upgrade, because an older member might not parse them.
     /// A rollback does not need this check.
-    pub(crate) fn admit_new_text(&self) -> Result<(), SchemaRefusal> {
+    pub(crate) fn admit_new_text(&self) -> Result<(), SchemaRejection> {
         let upgrade = self.cluster.as_ref().and_then(|cluster| cluster.unfinished_upgrade());
-        upgrade.map(SchemaRefusal::Upgrade).map_or(Ok(()), Err)
+        upgrade.map(SchemaRejection::Upgrade).map_or(Ok(()), Err)
     }
 }

@@ -19,7 +19,7 @@ use tollgate_engine::{
     forwarding::{self, Channel, CommittedSteps, FailureWriter, Forwarded},
 };
 use tollgate_procedures::{
-    own_call::{self, OwnCall},
+    own_call::{self, SystemCall},
     registry::ProcedureId,
     tasks::RunShortTaskEverywhere,
 };
@@ -112,7 +112,7 @@ pub(crate) fn has_committed() -> bool {
 }
 
 /// Claims the answer of a committed call of `C`, whatever its parameters were.
-pub(crate) fn claim<C: OwnCall>() -> Option<C::Answer> {
+pub(crate) fn claim<C: SystemCall>() -> Option<C::Answer> {
     let request = current()?;
     let is_match = |step: &u64, _: &mut Vec<u8>| step >> 32 == system_step(C::NAME) >> 32;
     let (_, reply) = request.unclaimed.lock().extract_if(is_match).next()?;

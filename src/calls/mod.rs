@@ -17,14 +17,14 @@ pub(crate) mod slots;
 pub(crate) mod stream_read;
 pub mod volt;
 
-use router::Refusal;
+use router::AdmissionError;
 use tollgate_engine::failure::{Failure, FailureKind};
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CallError {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] AdmissionError),
     #[error("{0}")]
     Failed(Failure),
 }
@@ -34,7 +34,7 @@ impl CallError {
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
             CallError::Refused(refusal) => {
-                use Refusal::{Busy, NoLeader, Stopping, WritesRefused};
+                use AdmissionError::{Busy, NoLeader, Stopping, WritesRefused};
                 matches!(refusal, WritesRefused(_) | NoLeader(_) | Busy | Stopping)
             }
             CallError::Failed(failure) => {

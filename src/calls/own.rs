@@ -6,7 +6,7 @@
 
 use super::{
     CallError,
-    router::{CallRouter, Refusal},
+    router::{CallRouter, AdmissionError},
 };
 use crate::{limits, node::mailbox::RunOn, os::clock};
 use bytes::Bytes;
@@ -14,20 +14,20 @@ use parking_lot::Mutex;
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tollgate_engine::{
-    call::{Arrival, Batch, Call, Form, PartitionId, ReplySink, Target},
+    call::{Arrival, Batch, Call, PayloadKind, PartitionId, ReplySink, Target},
     failure::{FailedCall, Failure, FailureKind},
     ingest_batch::IngestWriter,
 };
 use tollgate_procedures::{
     Kind,
     builtin::logs::Appended,
-    own_call::{self, Message, OwnCall},
+    own_call::{self, Message, SystemCall},
     registry::ProcedureId,
 };
 use tollgate_schema::codec::frame::{self, Frame};
 
 /// Calls that will be handed over together.
-pub(crate) struct Calls<'a> {
+pub(crate) struct SystemCalls<'a> {
     router: &'a CallRouter,
     bytes: Vec<u8>,
     by_executor: Vec<Vec<Call>>,
@@ -37,17 +37,17 @@ pub(crate) struct Calls<'a> {
 }
 
 /// Which of the calls it is, and what it answers.
-pub(crate) struct Place<A>(usize, PhantomData<fn() -> A>);
+pub(crate) struct CallHandle<A>(usize, PhantomData<fn() -> A>);
 
-impl<'a> Calls<'a> {
-    pub(crate) fn new(router: &'a CallRouter) -> Calls<'a> {
+impl<'a> SystemCalls<'a> {
+    pub(crate) fn new(router: &'a CallRouter) -> SystemCalls<'a> {
         let by_executor = (0..router.executors()).map(|_| Vec::new()).collect();
-        Calls { router, bytes: Vec::new(), by_executor, count: 0, records: 0, in_need: false }
+        SystemCalls { router, bytes: Vec::new(), by_executor, count: 0, records: 0, in_need: false }
     }
 
     /// These are made even while writes are refused: what they write is little and lets go of much.
-    pub(crate) fn in_need(router: &'a CallRouter) -> Calls<'a> {
-        Calls { in_need: true, ..Calls::new(router) }
+    pub(crate) fn in_need(router: &'a CallRouter) -> SystemCalls<'a> {
+        SystemCalls { in_need: true, ..SystemCalls::new(router) }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -67,11 +67,11 @@ impl<'a> Calls<'a> {
     }
 
     /// Adds a call. `partition`: where it runs, unless its key says that, or it runs everywhere.
-    pub(crate) fn add<C: OwnCall>(
+    pub(crate) fn add<C: SystemCall>(
         &mut self,
         partition: Option<PartitionId>,
         call: &C,
-    ) -> Result<Place<C::Answer>, Refusal> {
+    ) -> Result<CallHandle<C::Answer>, AdmissionError> {
         let router = self.router;
         let procedure = router.own(C::NAME);
         if !self.in_need {
@@ -88,7 +88,7 @@ impl<'a> Calls<'a> {
         };
         let start = self.bytes.len();
         call.write(&mut self.bytes);
-        Ok(self.put(procedure, target, Form::Parameters, start))
+        Ok(self.put(procedure, target, PayloadKind::Parameters, start))
     }
 
     /// Makes room for so many bytes of calls at once.
@@ -102,37 +102,37 @@ impl<'a> Calls<'a> {
         procedure: ProcedureId,
         target: Target,
         batch: &IngestWriter,
-    ) -> Result<Place<Appended>, Refusal> {
+    ) -> Result<CallHandle<Appended>, AdmissionError> {
         let procedure = self.router.admit_id(procedure)?;
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&batch.bytes);
         self.records = self.records.saturating_add(batch.records);
-        Ok(self.put(procedure, target, Form::Ingest, start))
+        Ok(self.put(procedure, target, PayloadKind::Ingest, start))
     }
 
-    fn put<A>(&mut self, procedure: ProcedureId, target: Target, form: Form, start: usize) -> Place<A> {
+    fn put<A>(&mut self, procedure: ProcedureId, target: Target, form: PayloadKind, start: usize) -> CallHandle<A> {
         let place = self.count;
         self.count += 1;
         let parameters = start as u32..self.bytes.len() as u32;
         let call = Call { handle: place as i64, procedure, target, form, parameters, identity: None };
         self.by_executor[self.router.executor_of(&call)].push(call);
-        Place(place, PhantomData)
+        CallHandle(place, PhantomData)
     }
 
     /// Hands them over, in order; waits only for room. `by`: who is to run them.
-    pub(crate) async fn submit(self, by: RunOn) -> Result<Pending, Refusal> {
+    pub(crate) async fn submit(self, by: RunOn) -> Result<Pending, AdmissionError> {
         let router = self.router;
         if router.is_stopping() {
-            return Err(Refusal::Stopping);
+            return Err(AdmissionError::Stopping);
         }
         let (sender, answers) = oneshot::channel();
         if self.count == 0 {
-            let _ = sender.send(Answers(Vec::new()));
+            let _ = sender.send(CallResults(Vec::new()));
             return Ok(Pending { answers, waited: Duration::ZERO });
         }
         let answers_to_come = (0..self.count).map(|_| None).collect();
-        let gathered = Gathered { answers: answers_to_come, left: self.count, sender: Some(sender) };
-        let sink = Arc::new(Gather(Mutex::new(gathered)));
+        let gathered = CollectedReplies { answers: answers_to_come, left: self.count, sender: Some(sender) };
+        let sink = Arc::new(ReplyCollector(Mutex::new(gathered)));
         let received_us = clock::stopwatch_us();
         let before = clock::now();
         let bytes = Bytes::from(self.bytes);
@@ -154,7 +154,7 @@ impl<'a> Calls<'a> {
     }
 
     /// Adds a last call, runs all, and returns that one's answer.
-    pub(crate) async fn run_with<C: OwnCall>(
+    pub(crate) async fn run_with<C: SystemCall>(
         mut self,
         partition: Option<PartitionId>,
         call: C,
@@ -164,38 +164,38 @@ impl<'a> Calls<'a> {
     }
 
     /// Hands them over and waits for the answers.
-    pub(crate) async fn run(self) -> Result<Answers, Refusal> {
+    pub(crate) async fn run(self) -> Result<CallResults, AdmissionError> {
         self.submit(RunOn::NetThread).await?.answers().await
     }
 }
 
-/// Makes one call and waits for its answer. `partition`: see [`Calls::add`].
-pub async fn call<C: OwnCall>(
+/// Makes one call and waits for its answer. `partition`: see [`SystemCalls::add`].
+pub async fn call<C: SystemCall>(
     router: &CallRouter,
     partition: Option<PartitionId>,
     call: C,
 ) -> Result<C::Answer, CallError> {
-    Calls::new(router).run_with(partition, call).await
+    SystemCalls::new(router).run_with(partition, call).await
 }
 
 /// Like [`call`], but hands the work to the executor's own thread instead of the network thread.
-pub(crate) async fn call_on_executor<C: OwnCall>(
+pub(crate) async fn call_on_executor<C: SystemCall>(
     router: &CallRouter,
     partition: Option<PartitionId>,
     call: C,
 ) -> Result<C::Answer, CallError> {
-    let mut calls = Calls::new(router);
+    let mut calls = SystemCalls::new(router);
     let place = calls.add(partition, &call)?;
     calls.submit(RunOn::Owner).await?.answers().await?.take(place)
 }
 
 /// Makes one call in each partition, and gives the answers in their order. They travel together, so those
 /// that change nothing share their proofs of leadership.
-pub(crate) async fn call_each<C: OwnCall>(
+pub(crate) async fn call_each<C: SystemCall>(
     router: &CallRouter,
     call: impl Fn(PartitionId) -> C,
 ) -> Result<Vec<Result<C::Answer, CallError>>, CallError> {
-    let mut calls = Calls::new(router);
+    let mut calls = SystemCalls::new(router);
     let places: Result<Vec<_>, _> =
         (0..router.ring().partitions()).map(|id| calls.add(Some(id), &call(id))).collect();
     let (places, mut answers) = (places?, calls.run().await?);
@@ -204,38 +204,38 @@ pub(crate) async fn call_each<C: OwnCall>(
 
 /// Calls on their way.
 pub(crate) struct Pending {
-    answers: oneshot::Receiver<Answers>,
+    answers: oneshot::Receiver<CallResults>,
     /// How long there was no room for them.
     pub(crate) waited: Duration,
 }
 
 impl Pending {
-    pub(crate) async fn answers(self) -> Result<Answers, Refusal> {
+    pub(crate) async fn answers(self) -> Result<CallResults, AdmissionError> {
         // Nobody drops a sink unanswered but a server that ends.
-        self.answers.await.map_err(|_| Refusal::Stopping)
+        self.answers.await.map_err(|_| AdmissionError::Stopping)
     }
 
     /// The answers, if they are there.
-    pub(crate) fn poll(&mut self) -> Option<Result<Answers, Refusal>> {
+    pub(crate) fn poll(&mut self) -> Option<Result<CallResults, AdmissionError>> {
         match self.answers.try_recv() {
             Ok(answers) => Some(Ok(answers)),
             Err(oneshot::error::TryRecvError::Empty) => None,
-            Err(oneshot::error::TryRecvError::Closed) => Some(Err(Refusal::Stopping)),
+            Err(oneshot::error::TryRecvError::Closed) => Some(Err(AdmissionError::Stopping)),
         }
     }
 }
 
 /// The answers to some calls, to be taken by their places.
 #[derive(Default)]
-pub(crate) struct Answers(Vec<Option<Answer>>);
+pub(crate) struct CallResults(Vec<Option<CallResult>>);
 
 /// A response frame, or why the call was not done.
-type Answer = Result<Vec<u8>, Failure>;
+type CallResult = Result<Vec<u8>, Failure>;
 
-impl Answers {
+impl CallResults {
     /// # Panics
     /// If it was taken before.
-    pub(crate) fn take<A: Message>(&mut self, place: Place<A>) -> Result<A, CallError> {
+    pub(crate) fn take<A: Message>(&mut self, place: CallHandle<A>) -> Result<A, CallError> {
         let answer = self.0[place.0].take().expect("a place is given once");
         let too_long = |text| Failure::new(FailureKind::Internal, text);
         answer.and_then(|frame| own_call::answer_of(frame).map_err(too_long)).map_err(CallError::Failed)
@@ -244,23 +244,23 @@ impl Answers {
 
 /// Takes the answers to some calls: the handle of each is its place. How long they took is not counted: they
 /// are parts of requests.
-struct Gather(Mutex<Gathered>);
+struct ReplyCollector(Mutex<CollectedReplies>);
 
-struct Gathered {
-    answers: Vec<Option<Answer>>,
+struct CollectedReplies {
+    answers: Vec<Option<CallResult>>,
     left: usize,
-    sender: Option<oneshot::Sender<Answers>>,
+    sender: Option<oneshot::Sender<CallResults>>,
 }
 
-impl Gathered {
-    fn put(&mut self, handle: i64, answer: Answer) {
+impl CollectedReplies {
+    fn put(&mut self, handle: i64, answer: CallResult) {
         let place = usize::try_from(handle).expect("a place");
         assert!(self.answers[place].replace(answer).is_none(), "call {place} was answered before");
         self.left -= 1;
     }
 }
 
-impl ReplySink for Gather {
+impl ReplySink for ReplyCollector {
     fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, _arrivals: &[Arrival]) {
         let mut gathered = self.0.lock();
         failed.into_iter().for_each(|(handle, failure)| gathered.put(handle, Err(failure)));
@@ -283,7 +283,7 @@ impl ReplySink for Gather {
             && let Some(sender) = gathered.sender.take()
         {
             // Whoever waited may have gone.
-            let _ = sender.send(Answers(std::mem::take(&mut gathered.answers)));
+            let _ = sender.send(CallResults(std::mem::take(&mut gathered.answers)));
         }
     }
 }

@@ -35,7 +35,7 @@ use tollgate_schema::{
 
 /// Why a call did not come in.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum Refusal {
+pub enum AdmissionError {
     /// `hint`: which one may have been meant, to be read behind the name; empty if none is near.
     #[error("Procedure {name} was not found{hint}")]
     UnknownProcedure { name: String, hint: String },
@@ -58,9 +58,9 @@ pub enum Refusal {
     Stopping,
 }
 
-impl From<ExecutorStopped> for Refusal {
-    fn from(_: ExecutorStopped) -> Refusal {
-        Refusal::Stopping
+impl From<ExecutorStopped> for AdmissionError {
+    fn from(_: ExecutorStopped) -> AdmissionError {
+        AdmissionError::Stopping
     }
 }
 
@@ -123,21 +123,21 @@ impl CallRouter {
 
     /// The procedure of that name, if a client may call it and it may run now.
     #[inline]
-    pub fn admit(&self, name: &str) -> Result<ProcedureId, Refusal> {
+    pub fn admit(&self, name: &str) -> Result<ProcedureId, AdmissionError> {
         let registry = self.registry.get();
         let found = registry.find(name).filter(|&id| !registry.get(id).procedure.internal);
         self.admit_id(found.ok_or_else(|| self.unknown(name))?)
     }
 
     #[cold]
-    fn unknown(&self, name: &str) -> Refusal {
+    fn unknown(&self, name: &str) -> AdmissionError {
         let registry = self.registry.get();
         if let Some(reason) = registry.missing(name) {
-            return Refusal::DeclaredOnly(reason);
+            return AdmissionError::DeclaredOnly(reason);
         }
         // An outside text as long as it likes is not repeated whole.
         let shown = name.chars().take(NAME_CHARS_SHOWN).collect();
-        Refusal::UnknownProcedure { name: shown, hint: registry.did_you_mean(name) }
+        AdmissionError::UnknownProcedure { name: shown, hint: registry.did_you_mean(name) }
     }
 
     /// The server's own procedure of that name.
@@ -150,9 +150,9 @@ impl CallRouter {
 
     /// Returns the procedure, unless it writes and an operator has paused writes.
     #[inline]
-    pub fn admit_id(&self, id: ProcedureId) -> Result<ProcedureId, Refusal> {
+    pub fn admit_id(&self, id: ProcedureId) -> Result<ProcedureId, AdmissionError> {
         if self.is_paused() && !self.registry.get().get(id).procedure.read_only {
-            return Err(Refusal::WritesRefused("an operator paused it".to_string()));
+            return Err(AdmissionError::WritesRefused("an operator paused it".to_string()));
         }
         Ok(id)
     }
@@ -207,7 +207,7 @@ impl CallRouter {
     /// The parameters with tokens for numbers, if the procedure keeps any. It comes before
     /// [`CallRouter::target`], because a token has another partition than its number.
     #[inline]
-    pub fn tokenize(&self, policy: Option<&Policy>, parameters: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+    pub fn tokenize(&self, policy: Option<&Policy>, parameters: &[u8]) -> Result<Option<Vec<u8>>, AdmissionError> {
         match policy {
             Some(policy) if policy.has_tokens() => {
                 Ok(Some(tokens::tokenize(&policy.event, &policy.trigger, self.token_key(), parameters)?))
@@ -217,7 +217,7 @@ impl CallRouter {
     }
 
     /// The same, for whoever knows the procedure by its id.
-    pub fn tokenize_for(&self, id: ProcedureId, parameters: Vec<u8>) -> Result<Vec<u8>, Refusal> {
+    pub fn tokenize_for(&self, id: ProcedureId, parameters: Vec<u8>) -> Result<Vec<u8>, AdmissionError> {
         Ok(self.tokenize(self.registry.get().get(id).policy.as_deref(), &parameters)?.unwrap_or(parameters))
     }
 
@@ -228,7 +228,7 @@ impl CallRouter {
         id: ProcedureId,
         parameters: &[u8],
         destination: Option<i32>,
-    ) -> Result<Target, Refusal> {
+    ) -> Result<Target, AdmissionError> {
         self.target_of(&self.registry.get().get(id).procedure, parameters, destination)
     }
 
@@ -239,7 +239,7 @@ impl CallRouter {
         procedure: &Procedure,
         parameters: &[u8],
         destination: Option<i32>,
-    ) -> Result<Target, Refusal> {
+    ) -> Result<Target, AdmissionError> {
         // Most calls begin with their key, a number.
         if let Kind::Single { parameter: 0 } = procedure.kind
             && procedure.parameters[0].column_type.is_integer()
@@ -255,15 +255,15 @@ impl CallRouter {
         procedure: &Procedure,
         parameters: &[u8],
         destination: Option<i32>,
-    ) -> Result<Target, Refusal> {
+    ) -> Result<Target, AdmissionError> {
         match procedure.kind {
             Kind::Single { parameter } => {
                 Ok(Target::Partition(self.partition_by(procedure, parameter, parameters)?))
             }
             Kind::Directed => {
-                let number = destination.ok_or_else(|| Refusal::NeedsDestination(procedure.name.clone()))?;
+                let number = destination.ok_or_else(|| AdmissionError::NeedsDestination(procedure.name.clone()))?;
                 let partition = u16::try_from(number).ok().filter(|&p| p < self.ring.partitions());
-                partition.map(Target::Partition).ok_or(Refusal::NoSuchPartition(number))
+                partition.map(Target::Partition).ok_or(AdmissionError::NoSuchPartition(number))
             }
             Kind::Anywhere => {
                 let turn = self.anywhere.fetch_add(1, Ordering::Relaxed);
@@ -307,9 +307,9 @@ impl CallRouter {
 
     /// Hands a batch over, waiting while the executor's queue is full: so a front end stops reading its
     /// socket.
-    pub async fn submit(&self, executor: usize, mut batch: Batch, by: RunOn) -> Result<(), Refusal> {
+    pub async fn submit(&self, executor: usize, mut batch: Batch, by: RunOn) -> Result<(), AdmissionError> {
         let permit =
-            self.executors.mailboxes()[executor].room.acquire().await.map_err(|_| Refusal::Stopping)?;
+            self.executors.mailboxes()[executor].room.acquire().await.map_err(|_| AdmissionError::Stopping)?;
         if let Some(request) = super::forwarded::current() {
             request.intercept(self, &mut batch);
             if batch.calls.is_empty() {

@@ -3,8 +3,8 @@
 
 use super::{
     CallError, forwarded,
-    own::Calls,
-    router::{CallRouter, Refusal},
+    own::SystemCalls,
+    router::{CallRouter, AdmissionError},
 };
 use crate::{
     format::topic_identity::{dead_letters_of, declared_id, number_of},
@@ -43,7 +43,7 @@ use tollgate_schema::{
 };
 
 /// Who works on tables and has to agree to a change of them.
-pub(crate) trait SchemaUser: Send + Sync {
+pub(crate) trait SchemaDependent: Send + Sync {
     /// Why it could not go on with these procedures and tables.
     fn check(&self, registry: &Registry) -> Result<(), String>;
     /// They are in force.
@@ -51,7 +51,7 @@ pub(crate) trait SchemaUser: Send + Sync {
 }
 
 /// The router has the key that a pack's tokens need.
-impl SchemaUser for CallRouter {
+impl SchemaDependent for CallRouter {
     fn check(&self, registry: &Registry) -> Result<(), String> {
         rules::tokens::check(&registry.decision_policies(), self.token_key())
     }
@@ -59,13 +59,13 @@ impl SchemaUser for CallRouter {
     fn follow(&self, _: &Registry) {}
 }
 
-/// Carries out one schema change after the other, and asks every [`SchemaUser`] before it does.
+/// Carries out one schema change after the other, and asks every [`SchemaDependent`] before it does.
 pub(crate) struct SchemaChanges {
     router: Arc<CallRouter>,
     executors: Executors,
     replication: Replication,
     board: Arc<StatusBoard>,
-    users: Mutex<Vec<Weak<dyn SchemaUser>>>,
+    users: Mutex<Vec<Weak<dyn SchemaDependent>>>,
     one_at_a_time: tokio::sync::Mutex<()>,
     changed: Notify,
     /// What the last change replaced. Else a request would be the last to let go of it, and a thousand rules
@@ -75,7 +75,7 @@ pub(crate) struct SchemaChanges {
 
 /// Why the schema was not changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SchemaRefusal {
+pub(crate) enum SchemaRejection {
     #[error(transparent)]
     Change(#[from] SchemaChangeError),
     #[error("{0}")]
@@ -119,7 +119,7 @@ impl SchemaChanges {
     }
 
     /// From now on it is asked and told, for as long as anybody else has it.
-    pub(crate) fn tell(&self, user: Weak<dyn SchemaUser>) {
+    pub(crate) fn tell(&self, user: Weak<dyn SchemaDependent>) {
         let mut users = self.users.lock();
         users.retain(|known| known.strong_count() > 0);
         users.push(user);
@@ -132,8 +132,8 @@ impl SchemaChanges {
         self: &Arc<Self>,
         text: &str,
         four_eyes: bool,
-        inspect: impl FnOnce(&Catalog, &Catalog) -> Result<(), SchemaRefusal> + Send + 'static,
-    ) -> Result<Vec<String>, SchemaRefusal> {
+        inspect: impl FnOnce(&Catalog, &Catalog) -> Result<(), SchemaRejection> + Send + 'static,
+    ) -> Result<Vec<String>, SchemaRejection> {
         let text = text.to_string();
         let plan = move |registry: &Registry, now_us| {
             let (mut change, warnings) = SchemaChange::by_ddl(registry, &text, now_us)?;
@@ -142,7 +142,7 @@ impl SchemaChanges {
             });
             if four_eyes && change.changes_packs() {
                 let reason = "this server wants four eyes on a change of rules, and DDL has no author: deploy the pack";
-                return Err(SchemaRefusal::User(reason.to_string()));
+                return Err(SchemaRejection::User(reason.to_string()));
             }
             inspect(registry.catalog(), change.after())?;
             Ok((change, warnings.iter().map(ToString::to_string).collect()))
@@ -157,14 +157,14 @@ impl SchemaChanges {
 
     /// Waits until the schema that this node goes by is known to be committed, and the latest.
     pub(crate) async fn confirm(&self) -> Result<(), CallError> {
-        Self::run(Calls::in_need(&self.router), &self.router.registry(), Replaced::default()).await
+        Self::run(SystemCalls::in_need(&self.router), &self.router.registry(), Replaced::default()).await
     }
 
     /// The same as [`SchemaChanges::by_ddl`], for any change.
     pub(crate) async fn by_plan(
         self: &Arc<Self>,
         wanted: impl FnOnce(&Registry, i64) -> Planning + Send + 'static,
-    ) -> Result<Vec<String>, SchemaRefusal> {
+    ) -> Result<Vec<String>, SchemaRejection> {
         let changes = self.clone();
         tokio::spawn(forwarded::scope(
             forwarded::current(),
@@ -174,7 +174,7 @@ impl SchemaChanges {
         .unwrap_or_else(|_| Err(failed()))
     }
 
-    async fn change(&self, wanted: Wanted) -> Result<Vec<String>, SchemaRefusal> {
+    async fn change(&self, wanted: ChangeBuilder) -> Result<Vec<String>, SchemaRejection> {
         let _turn = self.one_at_a_time.lock().await;
         let (began, tenure) = (clock::now(), self.replication.leadership().tenure);
         let users: Vec<_> = self.users.lock().iter().filter_map(Weak::upgrade).collect();
@@ -198,11 +198,11 @@ impl SchemaChanges {
         }
         // What another leader wrote meanwhile may be missing from the preparation.
         if self.replication.leadership().tenure != tenure {
-            return Err(CallError::from(Refusal::NoLeader(0)).into());
+            return Err(CallError::from(AdmissionError::NoLeader(0)).into());
         }
         let planned = clock::now();
         self.router.shared_registry().prepare(next);
-        Self::run(Calls::new(&self.router), &registry, hold.of(change)).await?;
+        Self::run(SystemCalls::new(&self.router), &registry, hold.of(change)).await?;
         self.changed.notify_waiters();
         tracing::info!(
             prepared_ms = (planned - began).as_millis() as u64,
@@ -232,7 +232,7 @@ impl SchemaChanges {
         planner: Planner,
         mut change: SchemaChange,
         hold: &LongestHold,
-    ) -> Result<(usize, SchemaChange), SchemaRefusal> {
+    ) -> Result<(usize, SchemaChange), SchemaRejection> {
         // Not throttled, because the backlog would grow during each pause.
         let rounds = move || planner.take_in_rounds(&mut change, 1, &mut || ()).map(|_| (planner, change));
         let (planner, mut change) = beside(rounds).await??;
@@ -286,7 +286,7 @@ impl SchemaChanges {
         step: impl Fn(PartitionId) -> PreparationStep,
     ) -> Result<Vec<Vec<i64>>, CallError> {
         require_space(&self.router)?;
-        let (registry, mut calls, mut steps) = (self.router.registry(), Calls::new(&self.router), Vec::new());
+        let (registry, mut calls, mut steps) = (self.router.registry(), SystemCalls::new(&self.router), Vec::new());
         for partition in 0..self.router.ring().partitions() {
             let ticket = registry.tasks().put(hold.of(step(partition)));
             steps
@@ -307,7 +307,7 @@ impl SchemaChanges {
         let before = Arc::default();
         // A node that refuses writes has to be able to take over all the same.
         Self::run(
-            Calls::in_need(&self.router),
+            SystemCalls::in_need(&self.router),
             &registry,
             Start {
                 registry: registry.clone(),
@@ -351,7 +351,7 @@ impl SchemaChanges {
         Ok(before)
     }
 
-    async fn run(calls: Calls<'_>, registry: &Registry, task: impl Task + 'static) -> Result<(), CallError> {
+    async fn run(calls: SystemCalls<'_>, registry: &Registry, task: impl Task + 'static) -> Result<(), CallError> {
         let ticket = registry.tasks().put(task);
         let call = RunShortTaskEverywhere { number: ticket.number() };
         let outcome = calls.run_with(None, call).await;
@@ -366,7 +366,7 @@ impl SchemaChanges {
 /// Does something that takes long on a thread of its own, behind those that calls wait for.
 pub(crate) async fn beside<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, SchemaRefusal> {
+) -> Result<T, SchemaRejection> {
     on_thread(move || {
         lower_priority();
         work()
@@ -375,7 +375,7 @@ pub(crate) async fn beside<T: Send + 'static>(
 }
 
 /// Does something short on a thread of its own, which calls have no precedence over.
-async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, SchemaRefusal> {
+async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, SchemaRejection> {
     let (reply, done) = oneshot::channel();
     let work = move || {
         leave_inherited_processor();
@@ -383,18 +383,18 @@ async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
         let _ = reply.send(work());
     };
     let thread = std::thread::Builder::new().name("schema".to_string()).spawn(work);
-    thread.map_err(|error| SchemaRefusal::User(format!("a thread could not be started: {error}")))?;
+    thread.map_err(|error| SchemaRejection::User(format!("a thread could not be started: {error}")))?;
     done.await.map_err(|_| failed())
 }
 
 /// Only a panic leaves it unanswered.
-fn failed() -> SchemaRefusal {
-    SchemaRefusal::User("the server failed at it; its log says where".to_string())
+fn failed() -> SchemaRejection {
+    SchemaRejection::User("the server failed at it; its log says where".to_string())
 }
 
 /// Makes the change that somebody asks for of the registry and the time, when its turn has come.
-type Wanted = Box<dyn FnOnce(&Registry, i64) -> Planning + Send>;
-type Planning = Result<(SchemaChange, Vec<String>), SchemaRefusal>;
+type ChangeBuilder = Box<dyn FnOnce(&Registry, i64) -> Planning + Send>;
+type Planning = Result<(SchemaChange, Vec<String>), SchemaRejection>;
 
 /// What is found out, and done, before the transaction.
 struct Plan {
@@ -414,17 +414,17 @@ fn require_space(router: &CallRouter) -> Result<(), CallError> {
 struct Planner {
     router: Arc<CallRouter>,
     registry: Arc<Registry>,
-    users: Vec<Arc<dyn SchemaUser>>,
+    users: Vec<Arc<dyn SchemaDependent>>,
     executors: Executors,
     board: Arc<StatusBoard>,
     partitions: u16,
 }
 
 impl Planner {
-    fn plan(&self, wanted: Wanted) -> Result<Plan, SchemaRefusal> {
+    fn plan(&self, wanted: ChangeBuilder) -> Result<Plan, SchemaRejection> {
         let (mut change, warnings) = wanted(&self.registry, clock::wall_us())?;
         let next = Arc::new(self.registry.over(change.after().clone()));
-        self.users.iter().try_for_each(|user| user.check(&next)).map_err(SchemaRefusal::User)?;
+        self.users.iter().try_for_each(|user| user.check(&next)).map_err(SchemaRejection::User)?;
         let is_prepared = change.begin_preparation(self.partitions);
         if is_prepared || next.catalog().tables.len() > self.registry.catalog().tables.len() {
             require_space(&self.router)?;
@@ -437,7 +437,7 @@ impl Planner {
 
     /// Does what takes long while the partitions go on: all rows, then what has changed since, until as much
     /// changes as in the time that it takes to take that in.
-    fn prepare(&self, change: &mut SchemaChange) -> Result<(), SchemaRefusal> {
+    fn prepare(&self, change: &mut SchemaChange) -> Result<(), SchemaRejection> {
         let mut throttle = self.board.throttle();
         for partition in 0..self.partitions {
             self.take_in(partition, change, &mut || throttle.step())?;
@@ -452,7 +452,7 @@ impl Planner {
         change: &mut SchemaChange,
         factor: usize,
         pause: &mut dyn FnMut(),
-    ) -> Result<usize, SchemaRefusal> {
+    ) -> Result<usize, SchemaRejection> {
         let mut rows_before = usize::MAX;
         loop {
             let rows = self.take_in_round(change, pause)?;
@@ -467,7 +467,7 @@ impl Planner {
         &self,
         change: &mut SchemaChange,
         pause: &mut dyn FnMut(),
-    ) -> Result<usize, SchemaRefusal> {
+    ) -> Result<usize, SchemaRejection> {
         (0..self.partitions).try_fold(0, |rows, partition| Ok(rows + self.take_in(partition, change, pause)?))
     }
 
@@ -477,12 +477,12 @@ impl Planner {
         partition: PartitionId,
         change: &mut SchemaChange,
         pause: &mut dyn FnMut(),
-    ) -> Result<usize, SchemaRefusal> {
+    ) -> Result<usize, SchemaRejection> {
         let view = self.executors.freeze_one(partition, FREEZE_MAX);
         let view = view.map_err(|error| {
             CallError::Failed(Failure::new(FailureKind::Unavailable, format!("{error}; please try again")))
         })?;
-        change.prepare(partition, view.rows, pause).map_err(SchemaRefusal::User)
+        change.prepare(partition, view.rows, pause).map_err(SchemaRejection::User)
     }
 }
 

@@ -4,7 +4,7 @@
 use super::{
     CallError,
     latency::Latency,
-    router::{CallRouter, Refusal},
+    router::{CallRouter, AdmissionError},
 };
 use crate::{node::mailbox::RunOn, os::clock};
 use bytes::Bytes;
@@ -15,13 +15,13 @@ use std::sync::{
 };
 use tokio::sync::oneshot;
 use tollgate_engine::{
-    call::{Arrival, Batch, Call, Form, ReplySink},
+    call::{Arrival, Batch, Call, PayloadKind, ReplySink},
     failure::{FailedCall, Failure},
 };
 use tollgate_procedures::registry::ProcedureId;
 
 /// What is to be called.
-pub(crate) struct OneCall<'a> {
+pub(crate) struct SingleCall<'a> {
     /// Admitted by the router.
     pub(crate) procedure: ProcedureId,
     /// The parameter set.
@@ -43,15 +43,15 @@ pub(crate) struct Reply {
     pub(crate) is_repeated: bool,
 }
 
-impl OneCall<'_> {
+impl SingleCall<'_> {
     /// Hands it over; waits only for room in its executor's queue. `latency` counts how long it takes.
     pub(crate) async fn submit(
         self,
         router: &CallRouter,
         latency: &Arc<Latency>,
-    ) -> Result<Pending, Refusal> {
+    ) -> Result<Pending, AdmissionError> {
         if router.is_stopping() {
-            return Err(Refusal::Stopping);
+            return Err(AdmissionError::Stopping);
         }
         let mut bytes = router.tokenize_for(self.procedure, self.parameters)?;
         let target = router.target(self.procedure, &bytes, self.destination)?;
@@ -61,7 +61,7 @@ impl OneCall<'_> {
             parameters.end..bytes.len() as u32
         });
         let procedure = self.procedure;
-        let call = Call { handle: 0, procedure, target, form: Form::Parameters, parameters, identity };
+        let call = Call { handle: 0, procedure, target, form: PayloadKind::Parameters, parameters, identity };
         let executor = router.executor_of(&call);
         let (sender, reply) = oneshot::channel();
         let sink = Sink {
@@ -85,7 +85,7 @@ impl OneCall<'_> {
 impl Pending {
     pub(crate) async fn reply(self) -> Result<Reply, CallError> {
         // Nobody drops a sink unanswered but a server that ends.
-        self.0.await.map_err(|_| Refusal::Stopping)?.map_err(CallError::Failed)
+        self.0.await.map_err(|_| AdmissionError::Stopping)?.map_err(CallError::Failed)
     }
 }
 

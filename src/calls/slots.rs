@@ -30,9 +30,9 @@ impl From<tokio::task::JoinError> for SlotError {
 }
 
 /// Work that runs or waits.
-struct Taken(Arc<Slots>);
+struct Permit(Arc<Slots>);
 
-impl Drop for Taken {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.0.taken.fetch_sub(1, Ordering::AcqRel);
     }
@@ -50,7 +50,7 @@ impl Slots {
         work: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, SlotError> {
         let before = self.taken.fetch_add(1, Ordering::AcqRel);
-        let taken = Taken(self.clone());
+        let taken = Permit(self.clone());
         if before >= limits::QUERIES_WAITING_MAX {
             return Err(SlotError::Busy);
         }

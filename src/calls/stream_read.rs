@@ -1,9 +1,9 @@
 //! Committed rows of streams, handed out as they lie in their partition: whoever reads them does so on a
 //! thread of its own, as long as it likes. No transaction, no reply. Never knows: what becomes of the rows.
 
-pub(crate) use crate::node::stream_slice::Wanted;
+pub(crate) use crate::node::stream_slice::SliceRange;
 
-use super::router::Refusal;
+use super::router::AdmissionError;
 use crate::node::{executor::Input, executors::Executors, mailbox::RunOn, stream_slice::SliceRequest};
 use tokio::sync::oneshot;
 use tollgate_engine::call::PartitionId;
@@ -16,7 +16,7 @@ pub(crate) struct Pending {
 }
 
 /// Asks for rows. `by`: who is to get them from the partition.
-pub(crate) fn start(executors: &Executors, wanted: Wanted, by: RunOn) -> Result<Pending, Refusal> {
+pub(crate) fn start(executors: &Executors, wanted: SliceRange, by: RunOn) -> Result<Pending, AdmissionError> {
     let (reply, slice) = oneshot::channel();
     let partition = wanted.partition;
     executors.put(executors.owner_of(partition), Input::Slice(SliceRequest { wanted, reply }), by)?;
@@ -24,13 +24,13 @@ pub(crate) fn start(executors: &Executors, wanted: Wanted, by: RunOn) -> Result<
 }
 
 impl Pending {
-    pub(crate) async fn slice(self) -> Result<StreamSlice, Refusal> {
-        let slice = self.slice.await.map_err(|_| Refusal::Stopping)?;
-        slice.ok_or(Refusal::NoLeader(self.partition))
+    pub(crate) async fn slice(self) -> Result<StreamSlice, AdmissionError> {
+        let slice = self.slice.await.map_err(|_| AdmissionError::Stopping)?;
+        slice.ok_or(AdmissionError::NoLeader(self.partition))
     }
 }
 
 /// Asks for rows and waits for them.
-pub(crate) async fn read(executors: &Executors, wanted: Wanted) -> Result<StreamSlice, Refusal> {
+pub(crate) async fn read(executors: &Executors, wanted: SliceRange) -> Result<StreamSlice, AdmissionError> {
     start(executors, wanted, RunOn::NetThread)?.slice().await
 }

@@ -2,9 +2,9 @@
 
 use super::router::CallRouter;
 use crate::{
-    calls::{CallError, router::Refusal, slots::SlotError},
+    calls::{CallError, router::AdmissionError, slots::SlotError},
     memory_pool::OutOfMemory,
-    security::{Caller, Denial},
+    security::{Caller, PermissionDenied},
 };
 use std::sync::Arc;
 use tollgate_engine::failure::{FailedCall, Failure, FailureKind};
@@ -77,14 +77,14 @@ impl From<Failure> for SystemError {
     }
 }
 
-impl From<&Refusal> for SystemError {
-    fn from(refusal: &Refusal) -> SystemError {
+impl From<&AdmissionError> for SystemError {
+    fn from(refusal: &AdmissionError) -> SystemError {
         let status = match refusal {
-            Refusal::UnknownProcedure { .. } | Refusal::DeclaredOnly(_) => Status::UnexpectedFailure,
-            Refusal::Parameter(_) | Refusal::NeedsDestination(_) | Refusal::NoSuchPartition(_) => {
+            AdmissionError::UnknownProcedure { .. } | AdmissionError::DeclaredOnly(_) => Status::UnexpectedFailure,
+            AdmissionError::Parameter(_) | AdmissionError::NeedsDestination(_) | AdmissionError::NoSuchPartition(_) => {
                 Status::GracefulFailure
             }
-            Refusal::WritesRefused(_) | Refusal::NoLeader(_) | Refusal::Busy | Refusal::Stopping => {
+            AdmissionError::WritesRefused(_) | AdmissionError::NoLeader(_) | AdmissionError::Busy | AdmissionError::Stopping => {
                 Status::ServerUnavailable
             }
         };
@@ -92,9 +92,9 @@ impl From<&Refusal> for SystemError {
     }
 }
 
-impl From<Denial> for SystemError {
+impl From<PermissionDenied> for SystemError {
     /// VoltDB refuses a user with this status, too.
-    fn from(denial: Denial) -> SystemError {
+    fn from(denial: PermissionDenied) -> SystemError {
         SystemError { status: Status::UnexpectedFailure, text: denial.to_string() }
     }
 }

@@ -6,8 +6,8 @@ use super::{
     output::{bytes_text, print_line},
 };
 use crate::{
-    backup::{Moment, Progress, save, target},
-    config::{BackupPlace, S3Config},
+    backup::{PointInTime, Progress, save, target},
+    config::{BackupDestination, S3Config},
     os::clock,
     tools::client::http,
 };
@@ -22,7 +22,7 @@ use std::{process::ExitCode, time::Duration};
 #[command(after_help = NOTES)]
 pub(super) struct Backup {
     #[command(flatten)]
-    place: Place,
+    place: Destination,
     /// How long older backups stay, as 12h or 7d, so that `restore --until` can go back to any moment since;
     /// without it, as long as the last one said, or not at all
     #[arg(long, value_name = "TIME", value_parser = moment::duration)]
@@ -40,20 +40,20 @@ AWS_SHARED_CREDENTIALS_FILE or ~/.aws/credentials. A node backs up continuously 
 
 /// Where backups are kept.
 #[derive(Args)]
-pub(super) struct Place {
+pub(super) struct Destination {
     /// A directory for backups alone, or s3://BUCKET/PREFIX
     #[arg(required_unless_present = "to")]
-    place: Option<BackupPlace>,
+    place: Option<BackupDestination>,
     /// The same, as an option
     #[arg(long, visible_alias = "from", value_name = "PLACE", conflicts_with = "place")]
-    to: Option<BackupPlace>,
+    to: Option<BackupDestination>,
     /// http(s)://HOST:PORT of an object store that is not AWS's; without it, AWS_ENDPOINT_URL
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
 }
 
-impl Place {
-    pub(super) fn place(&self) -> &BackupPlace {
+impl Destination {
+    pub(super) fn place(&self) -> &BackupDestination {
         self.place.as_ref().or(self.to.as_ref()).expect("clap asks for one of them")
     }
 
@@ -80,11 +80,11 @@ impl Backup {
         for damaged in &saved.damaged {
             eprintln!("warning: {damaged}");
         }
-        let (taken, seconds) = (Moment(saved.taken_us), started.elapsed().as_secs_f64());
+        let (taken, seconds) = (PointInTime(saved.taken_us), started.elapsed().as_secs_f64());
         let (all, new) = (bytes_text(saved.bytes), bytes_text(saved.new_bytes));
         print_line(&format!("backup of {taken}: {all}, {new} of it new, in {seconds:.1} s"))?;
         if saved.backups > 1 {
-            let oldest = Moment(saved.oldest_us);
+            let oldest = PointInTime(saved.oldest_us);
             print_line(&format!("{} backups are kept, the oldest of {oldest}", saved.backups))?;
         }
         Ok(ExitCode::SUCCESS)

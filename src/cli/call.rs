@@ -5,7 +5,7 @@ use super::{
     output::{print_error, print_json, print_line, table_json, table_text},
 };
 use crate::tools::client::{
-    Answer, Connection,
+    CallResponse, Connection,
     declared::{self, DeclaredProcedure},
 };
 use anyhow::{Result, bail};
@@ -52,12 +52,12 @@ impl Call {
         if answer.is_success() {
             return Ok(ExitCode::SUCCESS);
         }
-        let Answer { status, status_text, .. } = &answer;
+        let CallResponse { status, status_text, .. } = &answer;
         print_error(&format!("{} answered {}: {status_text}", self.procedure, status.name()));
         Ok(ExitCode::FAILURE)
     }
 
-    fn print(&self, answer: &Answer) -> Result<()> {
+    fn print(&self, answer: &CallResponse) -> Result<()> {
         if self.json {
             let tables: Vec<_> = answer.tables.iter().map(table_json).collect();
             let line = json!({
@@ -94,7 +94,7 @@ fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>
             usage.join(", ")
         );
     }
-    let convert = |(parameter, text): (&declared::Declared, &String)| match text.as_str() {
+    let convert = |(parameter, text): (&declared::DeclaredField, &String)| match text.as_str() {
         text if is_null(text) => Ok(Value::Null),
         // Microseconds, as on the other ways in.
         text if parameter.declared_type == Type::Timestamp
@@ -119,13 +119,13 @@ fn guess(text: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use declared::Declared;
+    use declared::DeclaredField;
 
     #[test]
     fn arguments_take_the_declared_types() {
         let parameter = |name: &str, declared_type| {
             let name = name.to_string();
-            Declared { name, declared_type, default: None, default_now: false }
+            DeclaredField { name, declared_type, default: None, default_now: false }
         };
         let procedure = DeclaredProcedure {
             name: "P".to_string(),

@@ -7,7 +7,7 @@ use super::{
     serve::Serve,
 };
 use crate::{
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
     peers::{
         joining,
         report::{ClusterReport, NodeReport, Outage, Role},
@@ -112,7 +112,7 @@ impl Cluster {
             Action::Transfer { name, http } => transfer(&http.http, name.as_deref())?,
             Action::Drain { name, http, wait } => {
                 let done = drain(&http.http, name.as_deref())?;
-                Stop::default().wait_until(clock::now() + Duration::from_secs_f64(wait.unwrap_or(0.0)));
+                StopSignal::default().wait_until(clock::now() + Duration::from_secs_f64(wait.unwrap_or(0.0)));
                 done
             }
             Action::Explain(http) => explain(&http.http)?,

@@ -14,11 +14,11 @@ use std::process::ExitCode;
 #[derive(Args)]
 pub(super) struct Export {
     #[command(subcommand)]
-    which: Which,
+    which: Command,
 }
 
 #[derive(Subcommand)]
-enum Which {
+enum Command {
     Status(Status),
 }
 
@@ -34,7 +34,7 @@ struct Status {
 
 /// What the server answers.
 #[derive(Debug, Deserialize)]
-struct Answer {
+struct Response {
     exports: Vec<PartitionExport>,
 }
 
@@ -57,7 +57,7 @@ struct PartitionExport {
 
 impl Export {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let Which::Status(status) = self.which;
+        let Command::Status(status) = self.which;
         status.run()
     }
 }
@@ -71,7 +71,7 @@ impl Status {
                 serde_json::from_slice(&answer.body).context("the server's answer cannot be read")?;
             print_json(&json)?;
         } else {
-            let answer: Answer =
+            let answer: Response =
                 serde_json::from_slice(&answer.body).context("the server's answer cannot be read")?;
             print_line(text(&answer.exports).trim_end())?;
         }
@@ -141,7 +141,7 @@ mod tests {
             {"export":"e","mode":"at_least_once","stream":"S","partition":1,"topic":"s","state":"waiting",
              "first_offset":5,"next_offset":3000,"acknowledged":7,"lag_rows":2993,"rows":2,"errors":4,
              "dead_letters":1,"lost_rows":5,"last_error":"1/1 brokers are down"}]}"#;
-        let answer: Answer = serde_json::from_str(answer).unwrap();
+        let answer: Response = serde_json::from_str(answer).unwrap();
         expect![[r#"
             export  stream  partition  topic  state    first   next  acknowledged    lag  dead letters  lost
             e       S               0  s      running      0  1,200         1,200      0             0     0

@@ -19,7 +19,7 @@ use tollgate_cluster::{
     DatabaseId,
     consensus::GROUP,
     disk::{Disk, RealDisk},
-    log::{self, LogReport, RecordSummary, RecoveredGroup, Sound},
+    log::{self, LogReport, RecordSummary, RecoveredGroup, ValidLog},
     snapshot,
 };
 
@@ -27,11 +27,11 @@ use tollgate_cluster::{
 #[derive(Args)]
 pub(super) struct Log {
     #[command(subcommand)]
-    which: Which,
+    which: Command,
 }
 
 #[derive(Subcommand)]
-enum Which {
+enum Command {
     Inspect(Inspect),
     Verify(Verify),
 }
@@ -62,8 +62,8 @@ struct Verify {
 impl Log {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self.which {
-            Which::Inspect(inspect) => inspect.run(),
-            Which::Verify(verify) => verify.run(),
+            Command::Inspect(inspect) => inspect.run(),
+            Command::Verify(verify) => verify.run(),
         }
     }
 }
@@ -97,7 +97,7 @@ impl Verify {
                 path.display()
             );
         }
-        let Sound { report, groups } = verified?;
+        let ValidLog { report, groups } = verified?;
         if snapshots.is_dir() {
             check_snapshots(&groups, &self.dir)?;
         }

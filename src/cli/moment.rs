@@ -1,7 +1,7 @@
 //! Moments and lengths of time as people type them.
 
 use std::time::Duration;
-use tollgate_schema::value::timestamp::WrittenMoment;
+use tollgate_schema::value::timestamp::ParsedTimestamp;
 
 /// Most that a length of time may be: beyond a hundred years, moments would not exist.
 const SECONDS_MAX: u64 = 100 * 366 * 86_400;
@@ -32,8 +32,8 @@ pub(super) fn parse(text: &str, now_us: i64) -> Result<i64, String> {
         format!("{text:?} is no moment such as 2026-12-17T14:02:11Z, 2026-12-17T15:02:11+01:00 or `5m ago`")
     };
     // Without a zone it would be another moment at another place.
-    let moment = WrittenMoment::parse(text).filter(|moment| moment.has_zone());
-    moment.map(WrittenMoment::utc_us).ok_or_else(wrong)
+    let moment = ParsedTimestamp::parse(text).filter(|moment| moment.has_zone());
+    moment.map(ParsedTimestamp::utc_us).ok_or_else(wrong)
 }
 
 #[cfg(test)]

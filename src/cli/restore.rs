@@ -1,12 +1,12 @@
 //! `tollgate restore`: a data directory from a backup, or a look at the backup alone.
 
 use super::{
-    backup::{Bar, NOTES, Place},
+    backup::{Bar, NOTES, Destination},
     moment, options,
     output::{grouped, print_line, program},
 };
 use crate::{
-    backup::{Moment, archive::Archive, restore::Restorable, target},
+    backup::{PointInTime, archive::Archive, restore::Restorable, target},
     config::Config,
     os::clock,
 };
@@ -22,7 +22,7 @@ use std::{
 #[command(after_help = NOTES)]
 pub(super) struct Restore {
     #[command(flatten)]
-    place: Place,
+    place: Destination,
     /// The data directory to make: a new or an empty one. Without it the backup is checked, and nothing
     /// written
     #[arg(long, value_name = "NEW", value_parser = options::path())]
@@ -51,14 +51,14 @@ impl Restore {
             eprintln!("warning: {damaged}; it was not needed");
         }
         let plan = &restorable.plan;
-        let (earliest, latest) = (Moment(plan.earliest_us), Moment(restorable.latest_us()));
+        let (earliest, latest) = (PointInTime(plan.earliest_us), PointInTime(restorable.latest_us()));
         match written {
             None => print_line(&format!("sound: it has every moment from {earliest} to {latest}"))?,
             Some((data_dir, contents)) => {
                 let (rows, tables) = (grouped(contents.rows), contents.tables);
                 print_line(&format!(
                     "restored to {}, the time of the last change: {rows} rows in {tables} tables and streams",
-                    Moment(plan.moment_us)
+                    PointInTime(plan.moment_us)
                 ))?;
                 print_line(
                     "in a cluster, run `tollgate cluster init` on this node only; the others start empty",

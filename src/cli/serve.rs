@@ -4,7 +4,7 @@ use super::{options, output::log_fields, program::Program};
 use crate::{
     config::{CompiledSchemas, Config},
     node::directory,
-    os::{logging, stop::Stop},
+    os::{logging, stop::StopSignal},
     packs,
     peers::joining,
     server::Node,
@@ -60,7 +60,7 @@ impl Serve {
     pub(super) fn run(self, program: Program) -> Result<ExitCode> {
         start_logging("info")?;
         let config = self.config()?;
-        let stop = Stop::on_signals()?;
+        let stop = StopSignal::on_signals()?;
         let mut candidates = candidate_registries(program, &config)?;
         let Some(index) = joining::wait_for_cluster(&config, &candidates, &stop)? else {
             return Ok(ExitCode::SUCCESS);

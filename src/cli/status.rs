@@ -337,7 +337,7 @@ fn latency(latency: &ResultTable) -> String {
 mod tests {
     use super::*;
     use crate::{
-        tools::client::Answer,
+        tools::client::CallResponse,
         wire::volt::system::{catalog, facts::*, statistics},
     };
     use expect_test::expect;
@@ -356,8 +356,8 @@ mod tests {
         writer.put_str(selector);
         writer.finish();
         let request = statistics::Request::read(&params).unwrap();
-        let answer = statistics::answer(request, &ClusterFacts::default(), &Ring::new(2), stats);
-        Answer::of(&Response::success(1, answer.tables())).unwrap().into_first_table()
+        let answer = statistics::answer(request, &ClusterInfo::default(), &Ring::new(2), stats);
+        CallResponse::of(&Response::success(1, answer.tables())).unwrap().into_first_table()
     }
 
     #[test]
@@ -403,7 +403,7 @@ mod tests {
                    PARTITION TABLE cards ON COLUMN id;";
         ddl::extend(&mut catalog, ddl).unwrap();
         let catalog = catalog::answer(catalog::Selector::Tables, &catalog, &[], &[]);
-        let catalog = Answer::of(&Response::success(1, catalog.tables())).unwrap().into_first_table();
+        let catalog = CallResponse::of(&Response::success(1, catalog.tables())).unwrap().into_first_table();
         expect![[r#"
             partitions 0, connections 0, resident 3.0 MiB, log segments 0 (0 in use), waiting for the disk 0 bytes
 

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     format::url,
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
     tools::client::http,
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -20,11 +20,11 @@ use tollgate_schema::nearest::did_you_mean;
 #[derive(Args)]
 pub(super) struct Stream {
     #[command(subcommand)]
-    which: Which,
+    which: Command,
 }
 
 #[derive(Subcommand)]
-enum Which {
+enum Command {
     Tail(Tail),
 }
 
@@ -63,12 +63,12 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// What the server says of its streams.
 #[derive(Debug, Deserialize)]
-struct Listed {
-    streams: Vec<Known>,
+struct StreamList {
+    streams: Vec<StreamInfo>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Known {
+struct StreamInfo {
     name: String,
     columns: Vec<Column>,
     partitions: Vec<Partition>,
@@ -102,15 +102,15 @@ struct Row {
 
 impl Stream {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let Which::Tail(tail) = self.which;
+        let Command::Tail(tail) = self.which;
         tail.run()
     }
 }
 
 impl Tail {
     fn run(self) -> Result<ExitCode> {
-        let stop = Stop::on_signals()?;
-        let listed: Listed = self.ask("/api/v1/streams")?;
+        let stop = StopSignal::on_signals()?;
+        let listed: StreamList = self.ask("/api/v1/streams")?;
         let stream = find(&listed, &self.name)?;
         let partitions = stream.partitions(self.partition)?;
         let mut next: Vec<(u16, u64)> =
@@ -128,7 +128,7 @@ impl Tail {
     }
 
     /// Prints a partition's rows from `offset` to its end now, and moves `offset` there.
-    fn print_from(&self, stream: &Known, partition: u16, offset: &mut u64, stop: &Stop) -> Result<usize> {
+    fn print_from(&self, stream: &StreamInfo, partition: u16, offset: &mut u64, stop: &StopSignal) -> Result<usize> {
         let mut printed = 0;
         while !stop.is_stopped() {
             let path = format!(
@@ -161,7 +161,7 @@ impl Tail {
     }
 }
 
-fn find<'a>(listed: &'a Listed, name: &str) -> Result<&'a Known> {
+fn find<'a>(listed: &'a StreamList, name: &str) -> Result<&'a StreamInfo> {
     let found = listed.streams.iter().find(|stream| stream.name.eq_ignore_ascii_case(name));
     found.with_context(|| {
         let names: Vec<&str> = listed.streams.iter().map(|stream| stream.name.as_str()).collect();
@@ -172,7 +172,7 @@ fn find<'a>(listed: &'a Listed, name: &str) -> Result<&'a Known> {
     })
 }
 
-impl Known {
+impl StreamInfo {
     /// The one that is asked for, or all.
     fn partitions(&self, asked: Option<u16>) -> Result<Vec<u16>> {
         let all = self.partitions.iter().map(|known| known.partition);
@@ -193,7 +193,7 @@ impl Row {
         })
     }
 
-    fn text(&self, partition: u16, stream: &Known) -> String {
+    fn text(&self, partition: u16, stream: &StreamInfo) -> String {
         let values = stream.columns.iter().filter_map(|Column { name, column_type }| {
             let value = self.values.get(name)?;
             Some(match (value, value.as_i64()) {
@@ -221,7 +221,7 @@ fn error_text(body: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn listed() -> Listed {
+    fn listed() -> StreamList {
         serde_json::from_str(
             r#"{"streams":[{"name":"TRIPS","key":[],"partitions":[{"partition":0,"next_offset":8}],"columns":[
                 {"name":"CARD_ID","type":"INTEGER"},{"name":"NAME","type":"VARCHAR(9)"},

@@ -1,7 +1,7 @@
 //! `[[export]]` of the configuration: what leaves for which Kafka cluster or lake, and how. Never knows: how
 //! it is done.
 
-use super::{BackupPlace, S3Config, backup, units};
+use super::{BackupDestination, S3Config, backup, units};
 use crate::{format::Format, outgoing::Url};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub struct ExportConfig {
     pub brokers: String,
     /// The lake, in the place of brokers.
     #[serde(deserialize_with = "backup::place")]
-    pub to: Option<BackupPlace>,
+    pub to: Option<BackupDestination>,
     pub streams: Vec<String>,
     /// The lake gets whole pictures of them.
     pub tables: Vec<String>,

@@ -13,7 +13,7 @@ mod tokens;
 mod traces;
 pub(crate) mod units;
 
-pub use backup::{BackupConfig, BackupPlace, S3Config};
+pub use backup::{BackupConfig, BackupDestination, S3Config};
 pub use cluster::{ClusterConfig, PeerTlsConfig};
 pub use kafka::{KafkaConfig, Mechanism, TopicConfig};
 pub use security::{ClientCertificateRule, OidcConfig, ProxyConfig, SecurityConfig, TlsConfig, UserConfig};
@@ -28,7 +28,7 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tollgate_engine::expiry::{KeepForExport, Retention};
+use tollgate_engine::expiry::{ExportRetention, Retention};
 
 /// When a reply may leave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -382,7 +382,7 @@ impl Config {
         let sessions_us = i64::from(self.sessions.keep_hours) * HOUR_US;
         let of_export = |export: &ExportConfig| {
             let (export, backlog_rows_max) = (export.name.clone(), export.backlog_rows_max);
-            move |stream: &String| KeepForExport {
+            move |stream: &String| ExportRetention {
                 export: export.clone(),
                 stream: stream.to_uppercase(),
                 backlog_rows_max,

@@ -6,14 +6,14 @@ use super::{
     calls::{Caller, PendingRows},
     partition_export::{PartitionExport, SendOutcome, untag},
     progress::{Failure, WINDOW_ROWS},
-    target::{self, Producer, Report},
+    target::{self, Producer, DeliveryReport},
     topics::Topics,
-    trouble::Trouble,
+    trouble::ExportError,
     verdict::{self, Backoff},
 };
 use crate::{
     config::export::ExportConfig,
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
 };
 use rdkafka::{error::KafkaError, producer::Producer as _};
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl AtLeastOnce {
     }
 
     /// Until told to stop.
-    pub(super) fn run(mut self, stop: &Stop) {
+    pub(super) fn run(mut self, stop: &StopSignal) {
         while !stop.is_stopped() {
             let Err(trouble) = self.session(stop) else { break };
             for partition_export in &self.partition_exports {
@@ -69,7 +69,7 @@ impl AtLeastOnce {
     }
 
     /// One producer's life.
-    fn session(&mut self, stop: &Stop) -> Result<(), Trouble> {
+    fn session(&mut self, stop: &StopSignal) -> Result<(), ExportError> {
         let now_ms = now_ms();
         for partition_export in &mut self.partition_exports {
             partition_export.learn_position(&self.caller)?;
@@ -104,7 +104,7 @@ impl AtLeastOnce {
     }
 
     /// Sends rows until told to stop or something fails.
-    fn carry(&mut self, producer: &Producer, stop: &Stop) -> Result<(), Trouble> {
+    fn carry(&mut self, producer: &Producer, stop: &StopSignal) -> Result<(), ExportError> {
         let mut wait = Duration::ZERO;
         while !stop.is_stopped() {
             producer.poll(wait);
@@ -113,7 +113,7 @@ impl AtLeastOnce {
                 // The row that did it says more.
                 producer.poll(IDLE);
                 self.count(&producer.context().reports())?;
-                return Err(Trouble::Kafka { doing: "sending rows", error: KafkaError::Global(code) });
+                return Err(ExportError::Kafka { doing: "sending rows", error: KafkaError::Global(code) });
             }
             if let Some(error) = producer.context().trouble() {
                 let behind =
@@ -142,7 +142,7 @@ impl AtLeastOnce {
     }
 
     /// Takes note of what became of rows.
-    fn count(&mut self, reports: &[Report]) -> Result<(), Trouble> {
+    fn count(&mut self, reports: &[DeliveryReport]) -> Result<(), ExportError> {
         let mut failed = Ok(());
         let mut delivered = vec![0; self.partition_exports.len()];
         for report in reports {
@@ -153,7 +153,7 @@ impl AtLeastOnce {
                 Some(code) => {
                     progress.failed(offset, verdict::of_row(code));
                     if failed.is_ok() || verdict::of_row(code) == Failure::Refused {
-                        failed = Err(Trouble::Row { offset, code });
+                        failed = Err(ExportError::Row { offset, code });
                     }
                 }
             }
@@ -169,7 +169,7 @@ impl AtLeastOnce {
     }
 
     /// Reads what there is room for and sends it. Whether anything was read.
-    fn read(&mut self, producer: &Producer) -> Result<bool, Trouble> {
+    fn read(&mut self, producer: &Producer) -> Result<bool, ExportError> {
         let wanted: Vec<usize> = match self
             .partition_exports
             .iter()

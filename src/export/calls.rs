@@ -5,23 +5,23 @@ use super::source::SourceNode;
 use crate::{
     calls::{
         self,
-        own::{self, Calls, Place},
-        router::Refusal,
-        stream_read::{self, Wanted},
+        own::{self, SystemCalls, CallHandle},
+        router::AdmissionError,
+        stream_read::{self, SliceRange},
     },
     node::mailbox::RunOn,
 };
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tollgate_engine::{call::PartitionId, failure::Failure};
-use tollgate_procedures::own_call::{Message, OwnCall};
+use tollgate_procedures::own_call::{Message, SystemCall};
 use tollgate_schema::{catalog::TableId, store::StreamSlice};
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub(super) enum CallError {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] AdmissionError),
     #[error("{procedure} in partition {partition}: {failure}")]
     Failed { procedure: &'static str, partition: PartitionId, failure: Failure },
     #[error("{procedure} in partition {partition} was not answered in {}s", ANSWER_MAX.as_secs())]
@@ -51,20 +51,20 @@ impl Caller {
     }
 
     /// Hands a call over; waits only for room.
-    pub(super) fn start<C: OwnCall>(
+    pub(super) fn start<C: SystemCall>(
         &self,
         partition: PartitionId,
         call: &C,
     ) -> Result<Pending<C::Answer>, CallError> {
-        let mut calls = Calls::in_need(&self.node.router);
+        let mut calls = SystemCalls::in_need(&self.node.router);
         let place = calls.add(Some(partition), call)?;
         let pending = self.wait_for(calls.submit(RunOn::Owner))?;
         Ok(Pending { procedure: C::NAME, partition, pending, place })
     }
 
     /// Asks for rows of a stream.
-    pub(super) fn rows(&self, wanted: Wanted) -> Result<PendingRows, CallError> {
-        let Wanted { stream, partition, .. } = wanted;
+    pub(super) fn rows(&self, wanted: SliceRange) -> Result<PendingRows, CallError> {
+        let SliceRange { stream, partition, .. } = wanted;
         Ok(PendingRows {
             stream,
             partition,
@@ -73,7 +73,7 @@ impl Caller {
     }
 
     /// Makes a call and waits for its answer.
-    pub(super) fn call<C: OwnCall>(&self, partition: PartitionId, call: &C) -> Result<C::Answer, CallError> {
+    pub(super) fn call<C: SystemCall>(&self, partition: PartitionId, call: &C) -> Result<C::Answer, CallError> {
         self.start(partition, call)?.wait(self)
     }
 }
@@ -83,7 +83,7 @@ pub(super) struct Pending<A> {
     procedure: &'static str,
     partition: PartitionId,
     pending: own::Pending,
-    place: Place<A>,
+    place: CallHandle<A>,
 }
 
 impl<A: Message> Pending<A> {

@@ -13,12 +13,12 @@ use super::{
     progress::WINDOW_ROWS,
     target::{self, PROGRESS_TOPIC, Producer, REQUEST_MAX, TRANSACTION_MAX},
     topics::Topics,
-    trouble::Trouble,
-    verdict::{self, Backoff, Verdict},
+    trouble::ExportError,
+    verdict::{self, Backoff, RetryAction},
 };
 use crate::{
     config::export::ExportConfig,
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
 };
 use rdkafka::{
     error::KafkaError,
@@ -46,11 +46,11 @@ pub(super) struct ExactlyOnce {
 }
 
 /// Why a transaction was not committed.
-enum Undone {
+enum AbortReason {
     /// It was aborted; the producer goes on.
-    Aborted(Trouble),
+    Aborted(ExportError),
     /// The producer is of no more use.
-    Lost(Trouble),
+    Lost(ExportError),
 }
 
 impl ExactlyOnce {
@@ -73,12 +73,12 @@ impl ExactlyOnce {
     }
 
     /// Until told to stop, or until it may not go on.
-    pub(super) fn run(mut self, stop: &Stop) {
+    pub(super) fn run(mut self, stop: &StopSignal) {
         while !stop.is_stopped() {
             let Err(trouble) = self.session(stop) else { break };
             self.partition_export.restart();
             // A leader that was paused may fence its successor before it learns that it has one.
-            let is_passing = self.caller.node.is_in_cluster && matches!(trouble, Trouble::Fenced(_));
+            let is_passing = self.caller.node.is_in_cluster && matches!(trouble, ExportError::Fenced(_));
             if trouble.is_final() && !is_passing {
                 return self.partition_export.facts.stops(&trouble.to_string());
             }
@@ -90,14 +90,14 @@ impl ExactlyOnce {
         }
     }
 
-    fn wait_after(&mut self, trouble: &Trouble, stop: &Stop) {
+    fn wait_after(&mut self, trouble: &ExportError, stop: &StopSignal) {
         self.partition_export.facts.waits(&trouble.to_string());
         let wait = Duration::from_millis(self.backoff.failed());
         stop.wait_until(clock::now() + wait);
     }
 
     /// One producer's life.
-    fn session(&mut self, stop: &Stop) -> Result<(), Trouble> {
+    fn session(&mut self, stop: &StopSignal) -> Result<(), ExportError> {
         let producer =
             target::producer(&target::transactional_config(&self.export, 2 * COMMIT_ROWS, &self.id))?;
         let partition_exports = std::slice::from_mut(&mut self.partition_export);
@@ -125,8 +125,8 @@ impl ExactlyOnce {
             match self.transaction(&producer, stop) {
                 Ok(true) => is_remembered = true,
                 Ok(false) => break,
-                Err(Undone::Lost(trouble)) => return Err(trouble),
-                Err(Undone::Aborted(trouble)) => {
+                Err(AbortReason::Lost(trouble)) => return Err(trouble),
+                Err(AbortReason::Aborted(trouble)) => {
                     self.partition_export.restart();
                     self.wait_after(&trouble, stop);
                 }
@@ -136,17 +136,17 @@ impl ExactlyOnce {
     }
 
     /// Takes the name over from whoever had it. False: told to stop.
-    fn fence(&self, producer: &Producer, stop: &Stop) -> Result<bool, Trouble> {
+    fn fence(&self, producer: &Producer, stop: &StopSignal) -> Result<bool, ExportError> {
         while !stop.is_stopped() {
             match producer.init_transactions(REQUEST_MAX) {
                 Ok(()) => return Ok(true),
                 Err(error) => match verdict::of_transaction(&error, false) {
-                    Verdict::Retry => {
+                    RetryAction::Retry => {
                         let text = format!("beginning: {error}");
                         self.partition_export.facts.waits(&producer.context().trouble().unwrap_or(text));
                     }
                     // Nobody can have taken over what nobody had.
-                    _ => return Err(Trouble::Kafka { doing: "taking over", error }),
+                    _ => return Err(ExportError::Kafka { doing: "taking over", error }),
                 },
             }
         }
@@ -154,7 +154,7 @@ impl ExactlyOnce {
     }
 
     /// Whether there are rows.
-    fn wait_for_rows(&mut self, producer: &Producer, stop: &Stop) -> Result<bool, Trouble> {
+    fn wait_for_rows(&mut self, producer: &Producer, stop: &StopSignal) -> Result<bool, ExportError> {
         while !stop.is_stopped() {
             self.partition_export.keep_when_due(&self.caller, now_ms())?;
             if self.partition_export.wants_rows(&self.caller) {
@@ -166,12 +166,12 @@ impl ExactlyOnce {
     }
 
     /// Rows, how far they reach, and both are there or none is. False: told to stop before that.
-    fn transaction(&mut self, producer: &Producer, stop: &Stop) -> Result<bool, Undone> {
+    fn transaction(&mut self, producer: &Producer, stop: &StopSignal) -> Result<bool, AbortReason> {
         let began = clock::now();
         producer.begin_transaction().map_err(|error| self.undone(producer, began, "beginning", error))?;
         if let Err(trouble) = self.fill(producer, began, stop) {
             return Err(match trouble {
-                Trouble::Kafka { doing, error } => self.undone(producer, began, doing, error),
+                ExportError::Kafka { doing, error } => self.undone(producer, began, doing, error),
                 other => self.abort(producer, began, other),
             });
         }
@@ -193,12 +193,12 @@ impl ExactlyOnce {
                 now_ms,
             ),
         };
-        kept.map_err(|error| Undone::Lost(error.into()))?;
+        kept.map_err(|error| AbortReason::Lost(error.into()))?;
         Ok(true)
     }
 
     /// Sends rows for as long as a transaction lasts.
-    fn fill(&mut self, producer: &Producer, began: Instant, stop: &Stop) -> Result<(), Trouble> {
+    fn fill(&mut self, producer: &Producer, began: Instant, stop: &StopSignal) -> Result<(), ExportError> {
         loop {
             let mut has_read = false;
             if self.partition_export.wants_rows(&self.caller) {
@@ -219,7 +219,7 @@ impl ExactlyOnce {
     }
 
     /// Whether a row failed.
-    fn check(&mut self, producer: &Producer) -> Result<(), Trouble> {
+    fn check(&mut self, producer: &Producer) -> Result<(), ExportError> {
         let mut failed = Ok(());
         for report in producer.context().reports() {
             let Some(code) = report.failure else { continue };
@@ -228,7 +228,7 @@ impl ExactlyOnce {
             }
             if failed.is_ok() {
                 failed =
-                    Err(Trouble::Kafka { doing: "sending rows", error: KafkaError::MessageProduction(code) });
+                    Err(ExportError::Kafka { doing: "sending rows", error: KafkaError::MessageProduction(code) });
             }
         }
         failed
@@ -244,17 +244,17 @@ impl ExactlyOnce {
     }
 
     /// False: told to stop before it was certain.
-    fn commit(&mut self, producer: &Producer, began: Instant, stop: &Stop) -> Result<bool, Undone> {
+    fn commit(&mut self, producer: &Producer, began: Instant, stop: &StopSignal) -> Result<bool, AbortReason> {
         while !stop.is_stopped() || clock::now().duration_since(began) < REQUEST_MAX {
             let outcome = producer.commit_transaction(REQUEST_MAX);
             if let Err(trouble) = self.check(producer) {
                 return Err(match trouble {
-                    Trouble::Kafka { doing, error } => self.undone(producer, began, doing, error),
+                    ExportError::Kafka { doing, error } => self.undone(producer, began, doing, error),
                     other => self.abort(producer, began, other),
                 });
             }
             let Err(error) = outcome else { return Ok(true) };
-            if self.verdict(&error, began) != Verdict::Retry {
+            if self.verdict(&error, began) != RetryAction::Retry {
                 return Err(self.undone(producer, began, "committing", error));
             }
             let text = producer.context().trouble().unwrap_or_else(|| format!("committing: {error}"));
@@ -263,7 +263,7 @@ impl ExactlyOnce {
         Ok(false)
     }
 
-    fn verdict(&self, error: &KafkaError, began: Instant) -> Verdict {
+    fn verdict(&self, error: &KafkaError, began: Instant) -> RetryAction {
         // The target's clock may have begun a little later.
         let is_expired = clock::now().duration_since(began) + Duration::from_secs(1) >= TRANSACTION_MAX;
         verdict::of_transaction(error, is_expired)
@@ -271,20 +271,20 @@ impl ExactlyOnce {
 
     /// What becomes of the transaction after an error. What ended the producer says more than what it did to
     /// rows and calls.
-    fn undone(&self, producer: &Producer, began: Instant, doing: &'static str, error: KafkaError) -> Undone {
+    fn undone(&self, producer: &Producer, began: Instant, doing: &'static str, error: KafkaError) -> AbortReason {
         let fatal = producer.client().fatal_error();
         let is_row = fatal.is_none() && matches!(error, KafkaError::MessageProduction(_));
         let error = fatal.map_or(error, |(code, _)| KafkaError::Global(code));
         match self.verdict(&error, began) {
-            Verdict::Fenced => Undone::Lost(Trouble::Fenced(error)),
-            Verdict::Recreate if !is_row => Undone::Lost(Trouble::Kafka { doing, error }),
-            _ => self.abort(producer, began, Trouble::Kafka { doing, error }),
+            RetryAction::Fenced => AbortReason::Lost(ExportError::Fenced(error)),
+            RetryAction::Recreate if !is_row => AbortReason::Lost(ExportError::Kafka { doing, error }),
+            _ => self.abort(producer, began, ExportError::Kafka { doing, error }),
         }
     }
 
     /// Takes back what was sent. A producer that can't is of no more use, and what it began ends with the
     /// next.
-    fn abort(&self, producer: &Producer, began: Instant, trouble: Trouble) -> Undone {
+    fn abort(&self, producer: &Producer, began: Instant, trouble: ExportError) -> AbortReason {
         producer.purge(PurgeConfig::default().queue().inflight());
         let deadline = clock::now() + REQUEST_MAX;
         while producer.in_flight_count() > 0 && clock::now() < deadline {
@@ -293,11 +293,11 @@ impl ExactlyOnce {
         let aborted = producer.abort_transaction(REQUEST_MAX);
         // What these rows came to is known.
         drop(producer.context().reports());
-        let Err(error) = aborted else { return Undone::Aborted(trouble) };
+        let Err(error) = aborted else { return AbortReason::Aborted(trouble) };
         let error = producer.client().fatal_error().map_or(error, |(code, _)| KafkaError::Global(code));
         match self.verdict(&error, began) {
-            Verdict::Fenced => Undone::Lost(Trouble::Fenced(error)),
-            _ => Undone::Lost(trouble),
+            RetryAction::Fenced => AbortReason::Lost(ExportError::Fenced(error)),
+            _ => AbortReason::Lost(trouble),
         }
     }
 }

@@ -16,11 +16,11 @@ use tollgate_schema::catalog::{Catalog, TableId};
 
 /// All exports of this node, once they begin.
 #[derive(Debug, Default)]
-pub struct ExportFacts(Mutex<Vec<Arc<PartitionExportFacts>>>);
+pub struct ExportStats(Mutex<Vec<Arc<PartitionExportStats>>>);
 
 /// One partition of a stream on its way, or a table whose pictures are taken, as its partition 0.
 #[derive(Debug)]
-pub(crate) struct PartitionExportFacts {
+pub(crate) struct PartitionExportStats {
     pub export: String,
     /// `None`: it is a table.
     pub mode: Option<ExportMode>,
@@ -93,7 +93,7 @@ pub struct PartitionExportStatus {
     pub lake: Option<LakeFiles>,
 }
 
-impl ExportFacts {
+impl ExportStats {
     /// They begin, of streams that are there: the configuration was checked.
     pub fn begin(&self, exports: &[ExportConfig], catalog: &Catalog, partitions: PartitionId) {
         let mut partition_exports = Vec::new();
@@ -103,7 +103,7 @@ impl ExportFacts {
             let tables = export.tables(catalog).unwrap_or_default().into_iter().map(|id| (id, None, 1));
             for (id, mode, partitions) in streams.chain(tables) {
                 for partition in 0..partitions {
-                    partition_exports.push(Arc::new(PartitionExportFacts {
+                    partition_exports.push(Arc::new(PartitionExportStats {
                         export: export.name.clone(),
                         mode,
                         stream: id,
@@ -130,12 +130,12 @@ impl ExportFacts {
         // A node that leads once more counts on for those that the cluster's configuration still has.
         let mut all = self.0.lock();
         let known =
-            |new: Arc<PartitionExportFacts>| all.iter().find(|it| it.is_same(&new)).cloned().unwrap_or(new);
+            |new: Arc<PartitionExportStats>| all.iter().find(|it| it.is_same(&new)).cloned().unwrap_or(new);
         *all = partition_exports.into_iter().map(known).collect();
     }
 
     /// Those of one export.
-    pub(super) fn of(&self, export: &str) -> Vec<Arc<PartitionExportFacts>> {
+    pub(super) fn of(&self, export: &str) -> Vec<Arc<PartitionExportStats>> {
         self.0.lock().iter().filter(|partition_export| partition_export.export == export).cloned().collect()
     }
 
@@ -145,8 +145,8 @@ impl ExportFacts {
     }
 }
 
-impl PartitionExportFacts {
-    fn is_same(&self, other: &PartitionExportFacts) -> bool {
+impl PartitionExportStats {
+    fn is_same(&self, other: &PartitionExportStats) -> bool {
         (self.partition, self.stream, self.mode) == (other.partition, other.stream, other.mode)
             && (&self.export, &self.topic) == (&other.export, &other.topic)
     }
@@ -195,7 +195,7 @@ impl PartitionExportFacts {
         self.rows.fetch_add(rows, Relaxed);
         self.runs();
         if std::mem::take(&mut self.health.lock().is_told) {
-            let PartitionExportFacts { export, stream_name, partition, .. } = self;
+            let PartitionExportStats { export, stream_name, partition, .. } = self;
             tracing::info!(export, stream = stream_name, partition, "rows leave again");
         }
     }
@@ -213,7 +213,7 @@ impl PartitionExportFacts {
     pub(super) fn waits(&self, error: &str) {
         self.errors.fetch_add(1, Relaxed);
         let mut health = self.health.lock();
-        let PartitionExportFacts { export, stream_name, partition, .. } = self;
+        let PartitionExportStats { export, stream_name, partition, .. } = self;
         if !std::mem::replace(&mut health.is_told, true) {
             tracing::warn!(export, stream = stream_name, partition, "the export waits: {error}");
         } else {
@@ -228,7 +228,7 @@ impl PartitionExportFacts {
     /// It will not be tried again.
     pub(super) fn stops(&self, error: &str) {
         self.errors.fetch_add(1, Relaxed);
-        let PartitionExportFacts { export, stream_name, partition, .. } = self;
+        let PartitionExportStats { export, stream_name, partition, .. } = self;
         tracing::error!(export, stream = stream_name, partition, "the export has stopped: {error}");
         let mut health = self.health.lock();
         health.state = ExportState::Stopped;
@@ -237,7 +237,7 @@ impl PartitionExportFacts {
 
     pub(super) fn loses(&self, rows: u64, next: u64) {
         if self.lost_rows.fetch_add(rows, Relaxed) == 0 {
-            let PartitionExportFacts { export, stream_name, partition, .. } = self;
+            let PartitionExportStats { export, stream_name, partition, .. } = self;
             tracing::error!(
                 export,
                 stream = stream_name,

@@ -28,21 +28,21 @@ mod verdict;
 pub(crate) use source::SourceNode;
 
 use crate::{
-    calls::schema_change::SchemaUser,
+    calls::schema_change::SchemaDependent,
     config::{
         export::{ExportConfig, ExportMode},
         replicated::ReplicatedConfig,
     },
     format::{Encoder, Options},
     node::thread::join,
-    os::stop::Stop,
+    os::stop::StopSignal,
 };
 use anyhow::{Context, Result};
 use at_least_once::AtLeastOnce;
 use calls::Caller;
 use exactly_once::ExactlyOnce;
-use facts::PartitionExportFacts;
-use lake::{PictureExport, StreamExport};
+use facts::PartitionExportStats;
+use lake::{TableExport, StreamExport};
 use partition_export::PartitionExport;
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -83,7 +83,7 @@ fn encoder(export: &ExportConfig, def: &TableDef) -> Result<Encoder> {
 /// The streams and tables that the configuration exports stay while the server runs.
 pub(crate) struct ExportedStreams(pub(crate) Arc<ReplicatedConfig>);
 
-impl SchemaUser for ExportedStreams {
+impl SchemaDependent for ExportedStreams {
     fn check(&self, registry: &Registry) -> Result<(), String> {
         let checked = check(&self.0.exports(), registry.catalog());
         checked.map_err(|error| format!("the configuration exports it, and after this change {error:#}"))?;
@@ -101,7 +101,7 @@ impl SchemaUser for ExportedStreams {
 
 /// The exports that run.
 pub(crate) struct Exports {
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -150,7 +150,7 @@ impl Exports {
             self.spawn(streams, move |stop| run.run(stop))?;
         }
         if !tables.is_empty() {
-            let run = PictureExport { export: export.clone(), caller: Caller::new(node.clone())?, tables };
+            let run = TableExport { export: export.clone(), caller: Caller::new(node.clone())?, tables };
             self.spawn(run.tables.clone(), move |stop| run.run(stop))?;
         }
         Ok(())
@@ -159,8 +159,8 @@ impl Exports {
     /// Nothing depends on an export: one that panics is shown as stopped, and the node goes on.
     fn spawn(
         &mut self,
-        facts: Vec<Arc<PartitionExportFacts>>,
-        work: impl FnOnce(&Stop) + Send + 'static,
+        facts: Vec<Arc<PartitionExportStats>>,
+        work: impl FnOnce(&StopSignal) + Send + 'static,
     ) -> Result<()> {
         let stop = self.stop.clone();
         let guarded = move || {
@@ -184,7 +184,7 @@ impl Exports {
 fn partition_export(
     node: &SourceNode,
     export: &ExportConfig,
-    facts: &Arc<PartitionExportFacts>,
+    facts: &Arc<PartitionExportStats>,
 ) -> Result<PartitionExport> {
     let encoder = encoder(export, node.router.registry().catalog().table(facts.stream))?;
     Ok(PartitionExport::new(facts.clone(), encoder, node.cluster_start_ms))

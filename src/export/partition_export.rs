@@ -5,13 +5,13 @@
 use super::{
     calls::{CallError, Caller, Pending, PendingRows},
     dead_letters::{self, DeadLetter},
-    facts::PartitionExportFacts,
+    facts::PartitionExportStats,
     progress::Progress,
     target::Producer,
-    trouble::Trouble,
+    trouble::ExportError,
     verdict,
 };
-use crate::{calls::stream_read::Wanted, format::Encoder};
+use crate::{calls::stream_read::SliceRange, format::Encoder};
 use rdkafka::{
     error::{KafkaError, RDKafkaErrorCode as Code},
     message::{Header, OwnedHeaders},
@@ -30,7 +30,7 @@ const OFFSET_BITS: u32 = 48;
 
 /// What both kinds of export share for one partition: its position, its encoder and its dead letters.
 pub(super) struct PartitionExport {
-    pub(super) facts: Arc<PartitionExportFacts>,
+    pub(super) facts: Arc<PartitionExportStats>,
     pub(super) progress: Progress,
     /// What was kept when it was last asked for; `None`: nothing ever was.
     pub(super) position: Option<u64>,
@@ -66,7 +66,7 @@ pub(super) enum SendOutcome {
 
 impl PartitionExport {
     pub(super) fn new(
-        facts: Arc<PartitionExportFacts>,
+        facts: Arc<PartitionExportStats>,
         encoder: Encoder,
         cluster_start_ms: i64,
     ) -> PartitionExport {
@@ -104,13 +104,13 @@ impl PartitionExport {
     }
 
     /// Rows in Avro name their schemas.
-    pub(super) fn register_schemas(&mut self, caller: &Caller) -> Result<(), Trouble> {
+    pub(super) fn register_schemas(&mut self, caller: &Caller) -> Result<(), ExportError> {
         if self.is_registered {
             return Ok(());
         }
         let numbered = caller.node.schemas.numbered(&self.facts.topic, &self.encoder);
         let numbered = caller.wait_for(numbered);
-        self.encoder = numbered.map_err(|error| Trouble::Schemas(error.to_string()))?;
+        self.encoder = numbered.map_err(|error| ExportError::Schemas(error.to_string()))?;
         self.is_registered = true;
         Ok(())
     }
@@ -154,7 +154,7 @@ impl PartitionExport {
     }
 
     fn keep(&self, caller: &Caller, position: u64) -> Result<Pending<()>, CallError> {
-        let PartitionExportFacts { export, stream_name, partition, .. } = &*self.facts;
+        let PartitionExportStats { export, stream_name, partition, .. } = &*self.facts;
         let (export, stream) = (export.clone(), stream_name.clone());
         caller.start(*partition, &ExportKeep { export, stream, next_offset: position as i64 })
     }
@@ -173,8 +173,8 @@ impl PartitionExport {
     }
 
     fn read(&self, caller: &Caller, bytes: usize) -> Result<PendingRows, CallError> {
-        let PartitionExportFacts { stream, partition, .. } = *self.facts;
-        caller.rows(Wanted { stream, partition, from: self.progress.next(), bytes })
+        let PartitionExportStats { stream, partition, .. } = *self.facts;
+        caller.rows(SliceRange { stream, partition, from: self.progress.next(), bytes })
     }
 
     fn take_bounds(&mut self, slice: &StreamSlice) -> (u64, u64) {
@@ -191,7 +191,7 @@ impl PartitionExport {
         producer: &Producer,
         number: usize,
         slice: &StreamSlice,
-    ) -> Result<SendOutcome, Trouble> {
+    ) -> Result<SendOutcome, ExportError> {
         let (first, end) = self.take_bounds(slice);
         match self.progress.lost(first) {
             Some(0) => {}
@@ -221,7 +221,7 @@ impl PartitionExport {
         producer: &Producer,
         number: usize,
         message: &Message,
-    ) -> Result<SendOutcome, Trouble> {
+    ) -> Result<SendOutcome, ExportError> {
         let offset = self.progress.next();
         if self.progress.is_poison() {
             self.bury(caller, message, "the target refused it")?;
@@ -243,13 +243,13 @@ impl PartitionExport {
                 self.bury(caller, message, &error.to_string())?;
                 Ok(SendOutcome::All)
             }
-            Err((error, _)) => Err(Trouble::Kafka { doing: "sending a row", error }),
+            Err((error, _)) => Err(ExportError::Kafka { doing: "sending a row", error }),
         }
     }
 
     /// Keeps the next row among the dead letters instead of sending it.
     fn bury(&mut self, caller: &Caller, message: &Message, reason: &str) -> Result<(), CallError> {
-        let PartitionExportFacts { stream_name, partition, export, .. } = &*self.facts;
+        let PartitionExportStats { stream_name, partition, export, .. } = &*self.facts;
         let offset = self.progress.next();
         let letter = DeadLetter {
             stream: stream_name,

@@ -1,6 +1,6 @@
 //! The parts of a node that exports read from.
 
-use super::facts::ExportFacts;
+use super::facts::ExportStats;
 use crate::{calls::router::CallRouter, node::executors::Executors, schema_registry::Schemas};
 use std::sync::Arc;
 use tollgate_engine::high_watermarks::HighWatermarks;
@@ -16,5 +16,5 @@ pub(crate) struct SourceNode {
     pub executors: Executors,
     pub high_watermarks: Arc<HighWatermarks>,
     pub schemas: Arc<Schemas>,
-    pub facts: Arc<ExportFacts>,
+    pub facts: Arc<ExportStats>,
 }

@@ -1,6 +1,6 @@
 //! The other cluster: clients for it, its topics, what it reports. Never knows: rows, positions.
 
-use super::{calls::Caller, trouble::Trouble};
+use super::{calls::Caller, trouble::ExportError};
 use crate::config::export::ExportConfig;
 use parking_lot::Mutex;
 use rdkafka::{
@@ -23,21 +23,21 @@ pub(super) const PROGRESS_TOPIC: &str = "__tollgate_export_progress";
 
 /// What the library's threads tell: what became of the rows, and errors of the connection.
 #[derive(Default)]
-pub(super) struct Carrier {
-    reports: Mutex<Vec<Report>>,
+pub(super) struct DeliveryContext {
+    reports: Mutex<Vec<DeliveryReport>>,
     trouble: Mutex<Option<String>>,
 }
 
 /// What became of a row: what it was sent as, and why it did not arrive.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Report {
+pub(super) struct DeliveryReport {
     pub(super) tag: usize,
     pub(super) failure: Option<Code>,
 }
 
-impl Carrier {
+impl DeliveryContext {
     /// What was reported since the last time.
-    pub(super) fn reports(&self) -> Vec<Report> {
+    pub(super) fn reports(&self) -> Vec<DeliveryReport> {
         std::mem::take(&mut self.reports.lock())
     }
 
@@ -47,7 +47,7 @@ impl Carrier {
     }
 }
 
-impl ClientContext for Carrier {
+impl ClientContext for DeliveryContext {
     fn log(&self, _level: RDKafkaLogLevel, facility: &str, message: &str) {
         // What matters comes as an error, too.
         tracing::debug!(target: "librdkafka", facility, "{message}");
@@ -60,7 +60,7 @@ impl ClientContext for Carrier {
     }
 }
 
-impl ProducerContext for Carrier {
+impl ProducerContext for DeliveryContext {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, tag: usize) {
@@ -68,12 +68,12 @@ impl ProducerContext for Carrier {
             Ok(_) => None,
             Err((error, _)) => Some(error.rdkafka_error_code().unwrap_or(Code::Fail)),
         };
-        self.reports.lock().push(Report { tag, failure });
+        self.reports.lock().push(DeliveryReport { tag, failure });
     }
 }
 
 /// Takes rows to the target.
-pub(super) type Producer = BaseProducer<Carrier>;
+pub(super) type Producer = BaseProducer<DeliveryContext>;
 
 /// What all clients of an export have in common.
 pub(super) fn config(export: &ExportConfig) -> ClientConfig {
@@ -147,13 +147,13 @@ pub(super) fn check(export: &ExportConfig) -> anyhow::Result<()> {
     })
 }
 
-pub(super) fn producer(config: &ClientConfig) -> Result<Producer, Trouble> {
-    let made = Producer::from_config_and_context(config, Carrier::default());
-    made.map_err(Trouble::while_("making a producer"))
+pub(super) fn producer(config: &ClientConfig) -> Result<Producer, ExportError> {
+    let made = Producer::from_config_and_context(config, DeliveryContext::default());
+    made.map_err(ExportError::while_("making a producer"))
 }
 
 /// A topic that has to be there.
-pub(super) struct Wanted<'a> {
+pub(super) struct TopicSpec<'a> {
     pub(super) name: &'a str,
     pub(super) partitions: i32,
     /// Only the last record of each key is kept.
@@ -164,11 +164,11 @@ pub(super) struct Wanted<'a> {
 pub(super) fn make_topics(
     caller: &Caller,
     config: &ClientConfig,
-    wanted: &[Wanted<'_>],
-) -> Result<Option<String>, Trouble> {
+    wanted: &[TopicSpec<'_>],
+) -> Result<Option<String>, ExportError> {
     let doing = "making topics";
-    let admin = AdminClient::from_config_and_context(config, Carrier::default());
-    let admin = admin.map_err(Trouble::while_(doing))?;
+    let admin = AdminClient::from_config_and_context(config, DeliveryContext::default());
+    let admin = admin.map_err(ExportError::while_(doing))?;
     let topics: Vec<NewTopic<'_>> = wanted
         .iter()
         .map(|wanted| {
@@ -196,14 +196,14 @@ pub(super) fn make_topics(
 }
 
 /// How many partitions the topic has.
-pub(super) fn partitions_of<C: ClientContext>(client: &Client<C>, topic: &str) -> Result<i32, Trouble> {
+pub(super) fn partitions_of<C: ClientContext>(client: &Client<C>, topic: &str) -> Result<i32, ExportError> {
     let doing = "asking for a topic's partitions";
-    let metadata = client.fetch_metadata(Some(topic), REQUEST_MAX).map_err(Trouble::while_(doing))?;
+    let metadata = client.fetch_metadata(Some(topic), REQUEST_MAX).map_err(ExportError::while_(doing))?;
     let found = metadata.topics().iter().find(|found| found.name() == topic);
     let count = found.filter(|found| found.error().is_none()).map_or(0, |found| found.partitions().len());
     match i32::try_from(count) {
         Ok(count) if count > 0 => Ok(count),
-        _ => Err(Trouble::NoTopic(topic.to_string())),
+        _ => Err(ExportError::NoTopic(topic.to_string())),
     }
 }
 

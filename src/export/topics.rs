@@ -4,8 +4,8 @@
 use super::{
     calls::Caller,
     partition_export::PartitionExport,
-    target::{self, Producer, Wanted},
-    trouble::Trouble,
+    target::{self, Producer, TopicSpec},
+    trouble::ExportError,
 };
 use crate::config::export::ExportConfig;
 use rdkafka::producer::Producer as _;
@@ -27,15 +27,15 @@ impl Topics {
         producer: &Producer,
         partition_exports: &mut [PartitionExport],
         memory: Option<&str>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), ExportError> {
         let partitions = i32::from(caller.node.executors.partitions());
-        let mut wanted: Vec<Wanted<'_>> = Vec::new();
+        let mut wanted: Vec<TopicSpec<'_>> = Vec::new();
         for partition_export in partition_exports.iter() {
             if wanted.iter().all(|wanted| wanted.name != partition_export.facts.topic) {
-                wanted.push(Wanted { name: &partition_export.facts.topic, partitions, is_compacted: false });
+                wanted.push(TopicSpec { name: &partition_export.facts.topic, partitions, is_compacted: false });
             }
         }
-        wanted.extend(memory.map(|name| Wanted { name, partitions: 1, is_compacted: true }));
+        wanted.extend(memory.map(|name| TopicSpec { name, partitions: 1, is_compacted: true }));
         let reason = match std::mem::take(&mut self.were_there) {
             true => None,
             false => target::make_topics(caller, &target::config(export), &wanted)?,
@@ -44,7 +44,7 @@ impl Topics {
         for name in wanted.iter().map(|wanted| wanted.name) {
             let count = target::partitions_of(producer.client(), name);
             let count = count.map_err(|trouble| match (trouble, &reason) {
-                (Trouble::NoTopic(topic), Some(reason)) => Trouble::NotMade(reason.clone(), topic),
+                (ExportError::NoTopic(topic), Some(reason)) => ExportError::NotMade(reason.clone(), topic),
                 (trouble, _) => trouble,
             })?;
             counts.push((name.to_string(), count));

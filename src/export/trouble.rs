@@ -1,10 +1,10 @@
 //! Why an export does not go on for now, or for ever.
 
-use super::{calls::CallError, verdict::NoBeginning};
+use super::{calls::CallError, verdict::ResumeError};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 #[derive(Clone, Debug, thiserror::Error)]
-pub(super) enum Trouble {
+pub(super) enum ExportError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error("{doing}: {error}")]
@@ -16,7 +16,7 @@ pub(super) enum Trouble {
     #[error("{0}; the target has no topic {1}")]
     NotMade(String, String),
     #[error(transparent)]
-    NoBeginning(#[from] NoBeginning),
+    NoBeginning(#[from] ResumeError),
     #[error("another exporter has taken over: {0}")]
     Fenced(KafkaError),
     #[error("schemas: {0}")]
@@ -25,13 +25,13 @@ pub(super) enum Trouble {
     Memory(String),
 }
 
-impl Trouble {
-    pub(super) fn while_(doing: &'static str) -> impl Fn(KafkaError) -> Trouble {
-        move |error| Trouble::Kafka { doing, error }
+impl ExportError {
+    pub(super) fn while_(doing: &'static str) -> impl Fn(KafkaError) -> ExportError {
+        move |error| ExportError::Kafka { doing, error }
     }
 
     /// Nothing gets better by trying again.
     pub(super) fn is_final(&self) -> bool {
-        matches!(self, Trouble::NoBeginning(_) | Trouble::Fenced(_))
+        matches!(self, ExportError::NoBeginning(_) | ExportError::Fenced(_))
     }
 }

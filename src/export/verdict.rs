@@ -5,7 +5,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
 /// What to do after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum RetryAction {
     /// The same call again.
     Retry,
     /// The transaction is aborted and its rows are sent again.
@@ -37,18 +37,18 @@ pub(super) fn is_too_large(error: &KafkaError) -> bool {
 
 /// Of a call that belongs to transactions. `is_expired`: the transaction was open so long that the target
 /// ended it, which looks as if another had taken over.
-pub(super) fn of_transaction(error: &KafkaError, is_expired: bool) -> Verdict {
+pub(super) fn of_transaction(error: &KafkaError, is_expired: bool) -> RetryAction {
     let code = error.rdkafka_error_code();
     let fenced = [Code::Fenced, Code::ProducerFenced, Code::InvalidProducerEpoch];
     if code.is_some_and(|code| fenced.contains(&code)) {
-        return if is_expired { Verdict::Recreate } else { Verdict::Fenced };
+        return if is_expired { RetryAction::Recreate } else { RetryAction::Fenced };
     }
     match error {
-        KafkaError::Transaction(error) if error.is_fatal() => Verdict::Recreate,
-        KafkaError::Transaction(error) if error.txn_requires_abort() => Verdict::Abort,
-        KafkaError::Transaction(error) if error.is_retriable() => Verdict::Retry,
-        KafkaError::Flush(Code::OperationTimedOut) => Verdict::Retry,
-        _ => Verdict::Recreate,
+        KafkaError::Transaction(error) if error.is_fatal() => RetryAction::Recreate,
+        KafkaError::Transaction(error) if error.txn_requires_abort() => RetryAction::Abort,
+        KafkaError::Transaction(error) if error.is_retriable() => RetryAction::Retry,
+        KafkaError::Flush(Code::OperationTimedOut) => RetryAction::Retry,
+        _ => RetryAction::Recreate,
     }
 }
 
@@ -76,7 +76,7 @@ impl Backoff {
 
 /// Where to begin in a target that remembers, exactly once.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NoBeginning {
+pub(super) enum ResumeError {
     #[error(
         "the target remembers nothing of this export, though rows up to {position} were exported before; \
          `reset = true` begins there"
@@ -96,14 +96,14 @@ pub(super) fn beginning(
     position: Option<u64>,
     (first, end): (u64, u64),
     reset: bool,
-) -> Result<u64, NoBeginning> {
+) -> Result<u64, ResumeError> {
     match (progress, position) {
         (Some(progress), _) if progress <= end => Ok(progress),
         (None, None) => Ok(first),
         (None, Some(0)) => Ok(0),
         _ if reset => Ok(position.unwrap_or(first)),
-        (Some(progress), _) => Err(NoBeginning::Ahead { progress, end, position: position.unwrap_or(first) }),
-        (None, Some(position)) => Err(NoBeginning::Forgotten { position }),
+        (Some(progress), _) => Err(ResumeError::Ahead { progress, end, position: position.unwrap_or(first) }),
+        (None, Some(position)) => Err(ResumeError::Forgotten { position }),
     }
 }
 
@@ -132,7 +132,7 @@ mod tests {
         let forgotten = of(None, Some(7), 20, false).unwrap_err();
         assert!(forgotten.to_string().contains("reset = true"), "{forgotten}");
         assert_eq!(of(None, Some(7), 20, true), Ok(7));
-        let ahead = NoBeginning::Ahead { progress: 12, end: 11, position: 7 };
+        let ahead = ResumeError::Ahead { progress: 12, end: 11, position: 7 };
         assert_eq!(of(Some(12), Some(7), 11, false), Err(ahead));
         assert_eq!(of(Some(12), Some(7), 11, true), Ok(7));
     }
@@ -149,9 +149,9 @@ mod tests {
     #[test]
     fn a_transaction_that_ran_out_is_no_rival() {
         let fenced = KafkaError::MessageProduction(Code::ProducerFenced);
-        assert_eq!(of_transaction(&fenced, false), Verdict::Fenced);
-        assert_eq!(of_transaction(&fenced, true), Verdict::Recreate);
-        assert_eq!(of_transaction(&KafkaError::Flush(Code::OperationTimedOut), false), Verdict::Retry);
-        assert_eq!(of_transaction(&KafkaError::Canceled, false), Verdict::Recreate);
+        assert_eq!(of_transaction(&fenced, false), RetryAction::Fenced);
+        assert_eq!(of_transaction(&fenced, true), RetryAction::Recreate);
+        assert_eq!(of_transaction(&KafkaError::Flush(Code::OperationTimedOut), false), RetryAction::Retry);
+        assert_eq!(of_transaction(&KafkaError::Canceled, false), RetryAction::Recreate);
     }
 }

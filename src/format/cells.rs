@@ -23,7 +23,7 @@ pub(super) enum Cell<'a> {
 
 /// How a column is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reading {
+enum ColumnAccess {
     TinyInt { offset: usize },
     SmallInt { offset: usize },
     Integer { offset: usize },
@@ -41,7 +41,7 @@ pub(super) struct Column {
     pub(super) name: String,
     pub(super) column_type: Type,
     pub(super) nullable: bool,
-    reading: Reading,
+    reading: ColumnAccess,
 }
 
 impl Column {
@@ -49,15 +49,15 @@ impl Column {
     pub(super) fn new(table: &TableDef, position: usize) -> Column {
         let column = &table.columns[position];
         let reading = match (table.layout.slots[position], column.column_type) {
-            (Slot::Tail { ordinal }, Type::Varbinary { .. }) => Reading::Binary { ordinal: ordinal as usize },
-            (Slot::Tail { ordinal }, _) => Reading::Text { ordinal: ordinal as usize },
-            (Slot::Fixed { offset }, Type::Timestamp) => Reading::Timestamp { offset: offset as usize },
-            (Slot::Fixed { offset }, Type::Float) => Reading::Float { offset: offset as usize },
-            (Slot::Fixed { offset }, Type::Decimal) => Reading::Decimal { offset: offset as usize },
-            (Slot::Fixed { offset }, Type::TinyInt) => Reading::TinyInt { offset: offset as usize },
-            (Slot::Fixed { offset }, Type::SmallInt) => Reading::SmallInt { offset: offset as usize },
-            (Slot::Fixed { offset }, Type::Integer) => Reading::Integer { offset: offset as usize },
-            (Slot::Fixed { offset }, Type::BigInt) => Reading::BigInt { offset: offset as usize },
+            (Slot::Tail { ordinal }, Type::Varbinary { .. }) => ColumnAccess::Binary { ordinal: ordinal as usize },
+            (Slot::Tail { ordinal }, _) => ColumnAccess::Text { ordinal: ordinal as usize },
+            (Slot::Fixed { offset }, Type::Timestamp) => ColumnAccess::Timestamp { offset: offset as usize },
+            (Slot::Fixed { offset }, Type::Float) => ColumnAccess::Float { offset: offset as usize },
+            (Slot::Fixed { offset }, Type::Decimal) => ColumnAccess::Decimal { offset: offset as usize },
+            (Slot::Fixed { offset }, Type::TinyInt) => ColumnAccess::TinyInt { offset: offset as usize },
+            (Slot::Fixed { offset }, Type::SmallInt) => ColumnAccess::SmallInt { offset: offset as usize },
+            (Slot::Fixed { offset }, Type::Integer) => ColumnAccess::Integer { offset: offset as usize },
+            (Slot::Fixed { offset }, Type::BigInt) => ColumnAccess::BigInt { offset: offset as usize },
             (Slot::Fixed { .. }, Type::Varchar { .. } | Type::Varbinary { .. }) => {
                 unreachable!("a column in the fixed part is of a fixed width")
             }
@@ -89,36 +89,36 @@ impl<'a> Cells<'a> {
     #[inline(always)]
     pub(super) fn read(&mut self, column: &Column) -> Cell<'a> {
         match column.reading {
-            Reading::TinyInt { offset } => match i8::from_le_bytes(self.fixed(offset)) {
+            ColumnAccess::TinyInt { offset } => match i8::from_le_bytes(self.fixed(offset)) {
                 i8::MIN => Cell::Null,
                 number => Cell::Integer(number.into()),
             },
-            Reading::SmallInt { offset } => match i16::from_le_bytes(self.fixed(offset)) {
+            ColumnAccess::SmallInt { offset } => match i16::from_le_bytes(self.fixed(offset)) {
                 i16::MIN => Cell::Null,
                 number => Cell::Integer(number.into()),
             },
-            Reading::Integer { offset } => match i32::from_le_bytes(self.fixed(offset)) {
+            ColumnAccess::Integer { offset } => match i32::from_le_bytes(self.fixed(offset)) {
                 i32::MIN => Cell::Null,
                 number => Cell::Integer(number.into()),
             },
-            Reading::BigInt { offset } => match i64::from_le_bytes(self.fixed(offset)) {
+            ColumnAccess::BigInt { offset } => match i64::from_le_bytes(self.fixed(offset)) {
                 i64::MIN => Cell::Null,
                 number => Cell::Integer(number),
             },
-            Reading::Timestamp { offset } => match i64::from_le_bytes(self.fixed(offset)) {
+            ColumnAccess::Timestamp { offset } => match i64::from_le_bytes(self.fixed(offset)) {
                 i64::MIN => Cell::Null,
                 micros => Cell::Timestamp(micros),
             },
-            Reading::Float { offset } => match f64::from_le_bytes(self.fixed(offset)) {
+            ColumnAccess::Float { offset } => match f64::from_le_bytes(self.fixed(offset)) {
                 number if number <= NULL_FLOAT => Cell::Null,
                 number => Cell::Float(number),
             },
-            Reading::Decimal { offset } => match i128::from_le_bytes(self.fixed(offset)) {
+            ColumnAccess::Decimal { offset } => match i128::from_le_bytes(self.fixed(offset)) {
                 NULL_DECIMAL => Cell::Null,
                 number => Cell::Decimal(Decimal(number)),
             },
-            Reading::Text { ordinal } => self.tail(ordinal).map_or(Cell::Null, Cell::Text),
-            Reading::Binary { ordinal } => self.tail(ordinal).map_or(Cell::Null, Cell::Binary),
+            ColumnAccess::Text { ordinal } => self.tail(ordinal).map_or(Cell::Null, Cell::Text),
+            ColumnAccess::Binary { ordinal } => self.tail(ordinal).map_or(Cell::Null, Cell::Binary),
         }
     }
 

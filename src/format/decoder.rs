@@ -6,7 +6,7 @@ use super::{
     error::{DecodeError, FormatError},
     json::JsonReader,
     options::{Format, Options},
-    parameter::Wanted,
+    parameter::ParameterTarget,
 };
 use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::codec::ParamWriter;
@@ -19,7 +19,7 @@ const PARAMETERS_MAX: usize = i16::MAX as usize;
 pub(super) struct Field {
     pub(super) name: String,
     pub(super) position: usize,
-    pub(super) wanted: Wanted,
+    pub(super) wanted: ParameterTarget,
 }
 
 impl Field {
@@ -54,7 +54,7 @@ impl Decoder {
         let field = |(position, parameter): (usize, &Parameter)| Field {
             name: parameter.name.clone(),
             position,
-            wanted: Wanted {
+            wanted: ParameterTarget {
                 parameter_type: parameter.column_type,
                 nullable: parameter.nullable,
                 omittable: parameter.omittable,

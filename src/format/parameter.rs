@@ -12,7 +12,7 @@ use tollgate_schema::{
 
 /// A value under way to a parameter of this type.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted {
+pub(super) struct ParameterTarget {
     pub(super) parameter_type: Type,
     pub(super) nullable: bool,
     pub(super) omittable: bool,
@@ -29,7 +29,7 @@ pub(super) fn shown(bytes: &[u8]) -> String {
     format!("{}…", String::from_utf8_lossy(&bytes[..SHOWN_BYTES_MAX]))
 }
 
-impl Wanted {
+impl ParameterTarget {
     pub(super) fn null(self, writer: &mut ParamWriter<'_>) -> Result<(), String> {
         if !self.nullable {
             return Err("must not be NULL".to_owned());

@@ -58,7 +58,7 @@ fn put_csv_text(text: &str, out: &mut Vec<u8>) {
 
 /// How JSON has a TIMESTAMP or a DATE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TimeForm {
+pub(crate) enum TimeFormat {
     /// Since 1970, as the results of procedures have it.
     Microseconds,
     Text,
@@ -66,7 +66,7 @@ pub(crate) enum TimeForm {
 
 /// `{"columns":[{"name","type"}],"rows":[[…]]}`. A DECIMAL is a string, so that no digit is lost, and so are
 /// the FLOATs that JSON has no number for; a VARBINARY is hexadecimal.
-pub(crate) struct JsonResult<'a>(pub(crate) &'a ResultSet, pub(crate) TimeForm);
+pub(crate) struct JsonResult<'a>(pub(crate) &'a ResultSet, pub(crate) TimeFormat);
 
 impl Serialize for JsonResult<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -93,7 +93,7 @@ impl<I: Iterator<Item: Serialize> + Clone> Serialize for Sequence<I> {
     }
 }
 
-struct JsonDatum<'a>(&'a Datum, SqlType, TimeForm);
+struct JsonDatum<'a>(&'a Datum, SqlType, TimeFormat);
 
 impl Serialize for JsonDatum<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -102,7 +102,7 @@ impl Serialize for JsonDatum<'_> {
             Datum::Null => serializer.serialize_unit(),
             Datum::Boolean(truth) => serializer.serialize_bool(*truth),
             Datum::Integer(number) => serializer.serialize_i64(*number),
-            Datum::Timestamp(micros) if times == TimeForm::Microseconds => serializer.serialize_i64(*micros),
+            Datum::Timestamp(micros) if times == TimeFormat::Microseconds => serializer.serialize_i64(*micros),
             Datum::Float(number) if number.is_finite() => serializer.serialize_f64(*number),
             Datum::Text(text) => serializer.serialize_str(text),
             Datum::Array(elements) => {

@@ -30,9 +30,9 @@ use tollgate_engine::{
     expiry::Retention,
     high_watermarks::HighWatermarks,
     long_calls::ShortProcedures,
-    partition::{Fatal, Partition, PartitionState, Publish, PublishSlice},
+    partition::{FatalError, Partition, PartitionState, Publish, PublishSlice},
 };
-use tollgate_schema::store::SlicePlace;
+use tollgate_schema::store::SliceCursor;
 
 /// What an executor is asked: a closed list.
 pub enum Input {
@@ -51,7 +51,7 @@ pub enum Input {
     /// The same for the next slice of a walk over a history.
     FreezeSlice {
         partition: PartitionId,
-        place: SlicePlace,
+        place: SliceCursor,
         publish: PublishSlice,
     },
     /// Publish what operators are shown now, memory too, and say so.
@@ -102,7 +102,7 @@ impl Input {
 }
 
 /// What an executor is told of the replicated log, in order.
-pub enum News {
+pub enum LogNotification {
     Log(Arc<EventBatch>),
     /// Another node's snapshot of one of its partitions.
     Snapshot(PartitionId, Box<PartitionState>),
@@ -158,7 +158,7 @@ const MEMORY_TICKS: u64 = 20;
 
 impl Worker for Executor {
     type Input = Input;
-    type Answer = News;
+    type Answer = LogNotification;
 
     fn weight(input: &Input) -> usize {
         match input {
@@ -167,7 +167,7 @@ impl Worker for Executor {
         }
     }
 
-    fn step(&mut self, mailbox: &ExecutorMailbox) -> Result<Done, Fatal> {
+    fn step(&mut self, mailbox: &ExecutorMailbox) -> Result<Done, FatalError> {
         self.take_news(mailbox)?;
         if std::mem::take(&mut self.looks_again) {
             self.take_postponed(mailbox)?;
@@ -245,14 +245,14 @@ impl Executor {
     }
 
     /// A follower that catches up always has news, and the thread that holds it has other work, too.
-    fn take_news(&mut self, mailbox: &ExecutorMailbox) -> Result<(), Fatal> {
+    fn take_news(&mut self, mailbox: &ExecutorMailbox) -> Result<(), FatalError> {
         for news in std::iter::from_fn(|| mailbox.answers.pop()).take(limits::NEWS_PER_LOOP_MAX) {
-            if !matches!(&news, News::Log(batch) if matches!(batch.events[..], [LogEvent::Proof(_)])) {
+            if !matches!(&news, LogNotification::Log(batch) if matches!(batch.events[..], [LogEvent::Proof(_)])) {
                 self.quiet_ticks = 0;
             }
             match news {
-                News::Log(batch) => batch.events.iter().try_for_each(|event| self.engine.hear(event))?,
-                News::Snapshot(partition, state) => self.engine.install(partition, state)?,
+                LogNotification::Log(batch) => batch.events.iter().try_for_each(|event| self.engine.hear(event))?,
+                LogNotification::Snapshot(partition, state) => self.engine.install(partition, state)?,
             }
         }
         Ok(())
@@ -270,12 +270,12 @@ impl Executor {
         self.engine.flush(&mut *self.log, room);
     }
 
-    fn take_postponed(&mut self, mailbox: &ExecutorMailbox) -> Result<(), Fatal> {
+    fn take_postponed(&mut self, mailbox: &ExecutorMailbox) -> Result<(), FatalError> {
         std::mem::take(&mut self.postponed).into_iter().try_for_each(|input| self.take(mailbox, input))
     }
 
     /// Takes one input. Calls are only gathered, so that those of many small batches run as one.
-    fn take(&mut self, mailbox: &ExecutorMailbox, input: Input) -> Result<(), Fatal> {
+    fn take(&mut self, mailbox: &ExecutorMailbox, input: Input) -> Result<(), FatalError> {
         if input.partition().is_some_and(|partition| self.engine.is_away(partition)) {
             self.postponed.push(input);
             return Ok(());
@@ -459,7 +459,7 @@ impl Executor {
 
     /// The partitions of a long call are back. What it changed in several becomes one round of the log
     /// before they go home.
-    fn take_back(&mut self, mut guest: Engine) -> Result<(), Fatal> {
+    fn take_back(&mut self, mut guest: Engine) -> Result<(), FatalError> {
         // The blocks of several long calls might not fit one record of the log.
         self.flush(false);
         self.engine.counters.add(&guest.counters);
@@ -483,7 +483,7 @@ impl Executor {
         Ok(())
     }
 
-    fn welcome(&mut self, partitions: Vec<Partition>) -> Result<(), Fatal> {
+    fn welcome(&mut self, partitions: Vec<Partition>) -> Result<(), FatalError> {
         let waiting = self.engine.take_back(partitions)?;
         self.gathered.extend(waiting);
         // Calls that were postponed came after those, and before all that is still to come.

@@ -11,9 +11,9 @@ use std::{sync::Arc, time::Duration};
 use tollgate_engine::{
     call::PartitionId,
     engine::{Engine, Freshness},
-    partition::FrozenAt,
+    partition::PositionedSnapshot,
 };
-use tollgate_schema::store::{HistorySlice, SlicePlace, Store};
+use tollgate_schema::store::{HistorySlice, SliceCursor, Store};
 
 /// A handle to all executors of the node. Cheap to clone.
 #[derive(Clone)]
@@ -83,14 +83,14 @@ impl Executors {
 
     /// A consistent, committed view of every partition, in order. Waits for the log, not for a disk of its
     /// own.
-    pub fn freeze_all(&self, longest: Duration) -> anyhow::Result<Vec<FrozenAt>> {
+    pub fn freeze_all(&self, longest: Duration) -> anyhow::Result<Vec<PositionedSnapshot>> {
         let (sender, views) = crossbeam::channel::unbounded();
         // A receiver that gave up needs no view.
         let publish = Arc::new(move |view| drop(sender.send(view)));
         self.tell(0, Input::FreezeAll(publish)).context("the executor is gone")?;
         let deadline = clock::now() + longest;
         let count = self.owners.len();
-        let mut frozen: Vec<FrozenAt> = Vec::with_capacity(count);
+        let mut frozen: Vec<PositionedSnapshot> = Vec::with_capacity(count);
         while frozen.len() < count {
             frozen.push(views.recv_deadline(deadline).context("not every partition answered in time")?);
         }
@@ -99,7 +99,7 @@ impl Executors {
     }
 
     /// A committed view of one partition that has everything that was answered before this was called.
-    pub fn freeze_one(&self, partition: PartitionId, longest: Duration) -> anyhow::Result<FrozenAt> {
+    pub fn freeze_one(&self, partition: PartitionId, longest: Duration) -> anyhow::Result<PositionedSnapshot> {
         self.freeze(partition, Freshness::Latest, longest)
     }
 
@@ -109,7 +109,7 @@ impl Executors {
         partition: PartitionId,
         freshness: Freshness,
         longest: Duration,
-    ) -> anyhow::Result<FrozenAt> {
+    ) -> anyhow::Result<PositionedSnapshot> {
         let (sender, view) = crossbeam::channel::bounded(1);
         let publish = Arc::new(move |frozen| drop(sender.try_send(frozen)));
         let freeze = Input::Freeze { partition, freshness, publish };
@@ -123,7 +123,7 @@ impl Executors {
         partition: PartitionId,
         copy: LocalCopy,
         longest: Duration,
-    ) -> anyhow::Result<FrozenAt> {
+    ) -> anyhow::Result<PositionedSnapshot> {
         let began = clock::now();
         loop {
             let view = self.freeze(partition, Freshness::Local, longest.saturating_sub(began.elapsed()))?;
@@ -139,7 +139,7 @@ impl Executors {
     pub fn freeze_slice(
         &self,
         partition: PartitionId,
-        place: SlicePlace,
+        place: SliceCursor,
         longest: Duration,
     ) -> anyhow::Result<Option<HistorySlice>> {
         let (sender, slice) = crossbeam::channel::bounded(1);

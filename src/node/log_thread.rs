@@ -157,7 +157,7 @@ mod tests {
     use crossbeam::channel::unbounded;
     use std::path::Path;
     use tollgate_cluster::{
-        disk::{FaultyDisk, Keep},
+        disk::{FaultyDisk, CrashRetention},
         log::{self, GroupAppend, LogConfig},
     };
 
@@ -184,7 +184,7 @@ mod tests {
             answers.recv().expect("an answer");
         };
         let survive = || {
-            let after = Arc::new(disk.after_crash(Keep::Durable, 1));
+            let after = Arc::new(disk.after_crash(CrashRetention::Durable, 1));
             let mut opened = log::open(after, path, config.clone()).expect("the log opens again");
             opened.take_group(0).blocks().count()
         };

@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{Notify, Semaphore};
-use tollgate_engine::partition::Fatal;
+use tollgate_engine::partition::FatalError;
 
 /// What a mailbox holds behind its lock.
 pub trait Worker: Sized + Send {
@@ -33,7 +33,7 @@ pub trait Worker: Sized + Send {
     fn weight(input: &Self::Input) -> usize;
 
     /// Does a bounded part of what waits in its mailbox. A failure ends the process.
-    fn step(&mut self, mailbox: &Mailbox<Self>) -> Result<Done, Fatal>;
+    fn step(&mut self, mailbox: &Mailbox<Self>) -> Result<Done, FatalError>;
 
     /// Time has passed, on the worker's own thread.
     fn on_tick(&mut self);
@@ -332,7 +332,7 @@ mod tests {
             1
         }
 
-        fn step(&mut self, mailbox: &Mailbox<Ticking>) -> Result<Done, Fatal> {
+        fn step(&mut self, mailbox: &Mailbox<Ticking>) -> Result<Done, FatalError> {
             if std::mem::take(&mut self.ticked) {
                 self.seen.send(()).expect("somebody waits");
             }
@@ -373,7 +373,7 @@ mod tests {
             1
         }
 
-        fn step(&mut self, mailbox: &Mailbox<Meeting>) -> Result<Done, Fatal> {
+        fn step(&mut self, mailbox: &Mailbox<Meeting>) -> Result<Done, FatalError> {
             let inputs: Vec<bool> = std::iter::from_fn(|| mailbox.take()).collect();
             if !inputs.is_empty() {
                 let _ = self.here.send(());
@@ -436,7 +436,7 @@ mod tests {
             1
         }
 
-        fn step(&mut self, mailbox: &Mailbox<Counting>) -> Result<Done, Fatal> {
+        fn step(&mut self, mailbox: &Mailbox<Counting>) -> Result<Done, FatalError> {
             while let Some(number) = mailbox.answers.pop() {
                 self.seen.send(number).expect("somebody counts");
             }

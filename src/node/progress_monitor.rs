@@ -2,14 +2,14 @@
 //! consensus derives leadership transfers and health from these reports. Calls do no work for it.
 
 use super::{executors::Executors, replication::Replication, thread::spawn, watchdog::Watchdog};
-use crate::os::{clock, stop::Stop};
+use crate::os::{clock, stop::StopSignal};
 use anyhow::Result;
 use std::{sync::Arc, time::Duration};
 use tokio::runtime::Handle;
 use tollgate_cluster::consensus::{Component, PROGRESS_CHECK_MS};
 
 /// A handle that stops the monitor when it is dropped.
-pub(crate) struct ProgressMonitor(Arc<Stop>);
+pub(crate) struct ProgressMonitor(Arc<StopSignal>);
 
 impl ProgressMonitor {
     /// Starts the monitor. `network` is the runtime that serves the client ports.
@@ -19,7 +19,7 @@ impl ProgressMonitor {
         watchdog: Arc<Watchdog>,
         replication: Replication,
     ) -> Result<ProgressMonitor> {
-        let stop = Arc::new(Stop::default());
+        let stop = Arc::new(StopSignal::default());
         let monitor = ProgressMonitor(stop.clone());
         spawn("progress", move || {
             let mut probe = network.spawn(async {});

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use tollgate_cluster::{
     log::{RecoveredGroup, SnapshotMeta},
     replica::{self, Position},
-    snapshot::SnapshotHead,
+    snapshot::SnapshotHeader,
 };
 use tollgate_engine::{
     block,
     call::PartitionId,
-    partition::{Fatal, Partition, PartitionState},
+    partition::{FatalError, Partition, PartitionState},
     round,
 };
 use tollgate_schema::{catalog::Catalog, store::Store};
@@ -84,7 +84,7 @@ impl Recovery<'_> {
         &self,
         id: PartitionId,
         report: &mut ReplayReport,
-    ) -> Result<(Partition, Option<SnapshotHead>)> {
+    ) -> Result<(Partition, Option<SnapshotHeader>)> {
         let (state, head) = self.snapshots.newest_usable(id, &mut report.snapshots_refused)?.unzip();
         let state = state.unwrap_or_else(|| PartitionState::empty(Store::new(self.initial.clone())));
         Ok((Partition::new(id, state, self.snapshots.legacy.clone()), head))
@@ -98,11 +98,11 @@ impl Recovery<'_> {
         blocks: &Blocks,
         through_index: u64,
         report: &mut ReplayReport,
-    ) -> Result<(), Fatal> {
+    ) -> Result<(), FatalError> {
         let blocks = &blocks[blocks.partition_point(|&(index, _)| index <= partition.applied_index())..];
         // All are looked at before any is applied: a block of a newer program is told at once.
         for &(index, ref data) in blocks {
-            block::decode(data).map_err(|error| Fatal::Block { partition: partition.id, index, error })?;
+            block::decode(data).map_err(|error| FatalError::Block { partition: partition.id, index, error })?;
             report.blocks += 1;
             report.log_bytes += data.len() as u64;
         }
@@ -120,10 +120,10 @@ impl Recovery<'_> {
 }
 
 /// Takes the rounds of a log apart.
-pub(crate) fn blocks_by_partition(log: &RecoveredGroup, partitions: u16) -> Result<Vec<Blocks>, Fatal> {
+pub(crate) fn blocks_by_partition(log: &RecoveredGroup, partitions: u16) -> Result<Vec<Blocks>, FatalError> {
     let mut blocks = vec![Vec::new(); usize::from(partitions)];
     for (index, data) in log.blocks() {
-        for part in round::decode(data, partitions).map_err(|error| Fatal::Round { index, error })? {
+        for part in round::decode(data, partitions).map_err(|error| FatalError::Round { index, error })? {
             blocks[usize::from(part.partition)].push((index, part.block));
         }
     }
@@ -132,7 +132,7 @@ pub(crate) fn blocks_by_partition(log: &RecoveredGroup, partitions: u16) -> Resu
 
 /// Whether the log and a partition's newest snapshot are of one node and one past, with nothing missing
 /// between them.
-pub(crate) fn check(log: &RecoveredGroup, blocks: &Blocks, snapshot: Option<&SnapshotHead>) -> Result<()> {
+pub(crate) fn check(log: &RecoveredGroup, blocks: &Blocks, snapshot: Option<&SnapshotHeader>) -> Result<()> {
     replica::check(log, snapshot.map(|head| &head.meta))?;
     // The clocks of several members may differ by more than the time between two blocks, so only what the
     // snapshot's own leader wrote is compared.

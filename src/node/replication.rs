@@ -5,8 +5,8 @@
 //! It never knows: sockets, what is in a round.
 
 use super::{
-    backlog::CommitBacklog, executor::News, executors::Executors, log_thread, mailbox::RunOn,
-    receipts::Receipts, thread::EndOnPanic,
+    backlog::CommitBacklog, executor::LogNotification, executors::Executors, log_thread, mailbox::RunOn,
+    receipts::Receipts, thread::ExitOnPanic,
 };
 use crate::{limits, os::clock};
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Instant};
 use tokio::sync::{mpsc, watch};
 use tollgate_cluster::{
     consensus::{
-        Actions, Consensus, Frame, LogEvent, Now, ProofRequest, ReplicatedLog, SnapshotOffer, Tenure,
+        Actions, Consensus, Frame, LogEvent, Now, ReadIndexRequest, ReplicatedLog, SnapshotOffer, LeaderEpoch,
     },
     log::LogBatch,
     replica::Position,
@@ -51,7 +51,7 @@ impl State {
     fn change<T>(&mut self, work: impl FnOnce(&mut Consensus) -> T) -> T {
         self.consensus.set_time(Now { steady_us: clock::stopwatch_us(), wall_us: clock::node_us() });
         // Tasks of a runtime outlive a panic, and must not go on with a state that it left half changed.
-        let guard = EndOnPanic;
+        let guard = ExitOnPanic;
         let outcome = work(&mut self.consensus);
         self.consensus.poll(&mut self.actions);
         clock::limit_offset(self.consensus.wall_offset_max_us());
@@ -72,7 +72,7 @@ pub(crate) trait Network: Send + Sync {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leadership {
     /// Of this node, while it leads.
-    pub(crate) tenure: Option<Tenure>,
+    pub(crate) tenure: Option<LeaderEpoch>,
     /// Everything is ready for clients in that tenure.
     pub(crate) is_serving: bool,
     /// The member that leads, if it is another one.
@@ -169,7 +169,7 @@ impl Replication {
         }
         let news_for = (!actions.events.is_empty()).then(|| {
             let events = self.0.backlog.add(std::mem::take(&mut actions.events));
-            executors.mailboxes().iter().for_each(|mailbox| mailbox.answers.push(News::Log(events.clone())));
+            executors.mailboxes().iter().for_each(|mailbox| mailbox.answers.push(LogNotification::Log(events.clone())));
             // A follower's net thread passes calls on, and must not be held by a long entry.
             match consensus.tenure() {
                 Some(_) => RunOn::NetThread,
@@ -213,7 +213,7 @@ impl Replication {
     pub(crate) async fn still_leads(&self) -> bool {
         let Some(tenure) = self.leadership().tenure else { return false };
         let wanted = match self.change(|consensus| consensus.prove(tenure)) {
-            Some(ProofRequest::Number(wanted)) => wanted,
+            Some(ReadIndexRequest::Number(wanted)) => wanted,
             other => return other.is_some(),
         };
         let mut proofs = self.0.proof.subscribe();
@@ -225,7 +225,7 @@ impl Replication {
     }
 
     /// Clients' calls run here, or no longer do, if that tenure still lasts.
-    pub(crate) fn set_serving(&self, tenure: Tenure, is_serving: bool) {
+    pub(crate) fn set_serving(&self, tenure: LeaderEpoch, is_serving: bool) {
         self.publish(|known| {
             if known.tenure == Some(tenure) {
                 known.is_serving = is_serving;
@@ -244,7 +244,7 @@ impl Replication {
 }
 
 impl ReplicatedLog for Replication {
-    fn propose(&mut self, tenure: Tenure, data: Bytes) -> Option<Position> {
+    fn propose(&mut self, tenure: LeaderEpoch, data: Bytes) -> Option<Position> {
         let mut state = self.0.state.lock();
         let position = state.change(|consensus| consensus.propose(tenure, data));
         if !state.is_gathering {
@@ -253,7 +253,7 @@ impl ReplicatedLog for Replication {
         position
     }
 
-    fn prove(&mut self, tenure: Tenure) -> Option<ProofRequest> {
+    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexRequest> {
         self.change(|consensus| consensus.prove(tenure))
     }
 }

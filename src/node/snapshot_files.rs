@@ -14,11 +14,11 @@ use tollgate_cluster::{
     log::{Membership, SnapshotMeta},
     planted_bug::PlantedBug,
     replica::{FOUNDING_INDEX, Position},
-    snapshot::{self, Kept, Snapshot, SnapshotHead, SnapshotWriter},
+    snapshot::{self, RetainedSnapshots, Snapshot, SnapshotHeader, SnapshotWriter},
 };
 use tollgate_engine::{
     call::PartitionId,
-    partition::{FrozenAt, PartitionState},
+    partition::{PositionedSnapshot, PartitionState},
 };
 use tollgate_schema::{catalog::Catalog, ddl, fingerprint::LegacyCatalogs, store::Store};
 
@@ -41,7 +41,7 @@ impl SnapshotDirectory {
         &self,
         partition: PartitionId,
         refused: &mut u64,
-    ) -> Result<Option<(PartitionState, SnapshotHead)>> {
+    ) -> Result<Option<(PartitionState, SnapshotHeader)>> {
         let mut refuse = |reason: &dyn std::fmt::Display| {
             *refused += 1;
             tracing::error!(
@@ -78,14 +78,14 @@ impl SnapshotDirectory {
     /// Writes a view as a file, whole and durable. `members`: those of the cluster at its position.
     pub(super) fn write(
         &self,
-        view: FrozenAt,
+        view: PositionedSnapshot,
         members: Membership,
         created_us: i64,
         pace: &mut Pace<'_>,
     ) -> Result<Snapshot> {
         let Position { index, term } = view.position;
         let index = index + u64::from(PlantedBug::SnapshotBeyondRows.is_planted());
-        let head = SnapshotHead {
+        let head = SnapshotHeader {
             database: self.database,
             group: u32::from(view.partition),
             meta: SnapshotMeta { index, term, members },
@@ -138,13 +138,13 @@ fn catalog_of(manifest: &[u8], legacy: &LegacyCatalogs) -> Option<Arc<Catalog>> 
 pub struct SnapshotFiles {
     pub directory: SnapshotDirectory,
     /// By partition, with the index that the log may be cut at for its sake.
-    kept: Vec<(Kept, Option<u64>)>,
+    kept: Vec<(RetainedSnapshots, Option<u64>)>,
 }
 
 impl SnapshotFiles {
     /// `recovered`: the snapshot that each partition began from.
     pub(super) fn new(directory: SnapshotDirectory, recovered: Vec<Option<SnapshotMeta>>) -> SnapshotFiles {
-        let kept = (0..).zip(recovered).map(|(partition, meta)| (Kept::recovered(partition, meta), None));
+        let kept = (0..).zip(recovered).map(|(partition, meta)| (RetainedSnapshots::recovered(partition, meta), None));
         SnapshotFiles { directory, kept: kept.collect() }
     }
 
@@ -157,7 +157,7 @@ impl SnapshotFiles {
     /// that took.
     pub fn write(
         &mut self,
-        view: FrozenAt,
+        view: PositionedSnapshot,
         members: Membership,
         created_us: i64,
         pace: &mut Pace<'_>,
@@ -189,7 +189,7 @@ impl SnapshotFiles {
         Ok(state)
     }
 
-    fn keep(&mut self, head: &SnapshotHead) -> Result<()> {
+    fn keep(&mut self, head: &SnapshotHeader) -> Result<()> {
         let (kept, cut_index) = &mut self.kept[head.group as usize];
         let cut = kept.finished(&*self.directory.disk, &self.directory.path, head.meta.clone())?;
         let is_early = PlantedBug::EarlyLogCut.is_planted();

@@ -8,7 +8,7 @@ mod scrub;
 mod spares;
 
 use super::{
-    executor::{Input, News},
+    executor::{Input, LogNotification},
     executors::{Executors, FREEZE_MAX},
     log_thread,
     mailbox::RunOn,
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     config::{Config, Durability, SnapshotConfig},
-    os::{clock, stop::Stop, threads::lower_priority, usage},
+    os::{clock, stop::StopSignal, threads::lower_priority, usage},
 };
 use anyhow::{Context, Result};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
@@ -32,8 +32,8 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::sync::oneshot;
-use tollgate_cluster::{consensus::Consensus, log::SpareMaker, snapshot};
-use tollgate_engine::{call::PartitionId, engine::Freshness, partition::FrozenAt};
+use tollgate_cluster::{consensus::Consensus, log::SegmentPreallocator, snapshot};
+use tollgate_engine::{call::PartitionId, engine::Freshness, partition::PositionedSnapshot};
 
 /// What the snapshot thread is asked: a closed list.
 pub enum Request {
@@ -61,7 +61,7 @@ pub struct SnapshotReport {
 /// Its thread's handle.
 pub(crate) struct SnapshotThread {
     requests: Sender<Request>,
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
     thread: JoinHandle<()>,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct SnapshotSource {
     pub(crate) executors: Executors,
     pub(crate) board: Arc<StatusBoard>,
     pub(crate) replication: Replication,
-    pub(crate) spares: SpareMaker,
+    pub(crate) spares: SegmentPreallocator,
 }
 
 /// How much log there is that no snapshot holds.
@@ -102,7 +102,7 @@ impl Growth {
 struct Snapshots {
     source: SnapshotSource,
     /// Told when the node stops: a snapshot that is being written is given up then.
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
     files: SnapshotFiles,
     growth: Growth,
     /// Of the scrub that is under way.
@@ -132,7 +132,7 @@ impl SnapshotThread {
             files.report(consensus);
             consensus.note_scrub(scrub);
         });
-        let stop = Arc::new(Stop::default());
+        let stop = Arc::new(StopSignal::default());
         let mut snapshots =
             Snapshots { source, stop: stop.clone(), files, growth, seal: None, peak_row_bytes: 0 };
         let thread = spawn("snapshot", move || {
@@ -251,17 +251,17 @@ impl Snapshots {
         let state = Box::new(self.files.adopt(partition, index, file)?);
         let executors = &self.source.executors;
         executors.mailboxes()[executors.owner_of(partition)]
-            .answer(News::Snapshot(partition, state), RunOn::Owner);
+            .answer(LogNotification::Snapshot(partition, state), RunOn::Owner);
         self.source.replication.change(|consensus| self.files.report(consensus));
         Ok(())
     }
 
-    fn write_one(&mut self, frozen: FrozenAt) -> Result<u64> {
+    fn write_one(&mut self, frozen: PositionedSnapshot) -> Result<u64> {
         let frozen = self.at_its_own_position(frozen)?;
         self.sync_log()?;
         let members =
             self.source.replication.read(|consensus| consensus.members_at(frozen.position.index).clone());
-        let mut pace = Pace::new(&self.source.config.snapshot, &self.stop);
+        let mut pace = RateLimiter::new(&self.source.config.snapshot, &self.stop);
         let mut step =
             |bytes| compaction::check_log_reserve(&self.source.config).and_then(|()| pace.spend(bytes));
         self.files.write(frozen, members, clock::wall_us(), &mut step)
@@ -281,7 +281,7 @@ impl Snapshots {
     /// The view, or a later one if the log has not grown since the partition's last snapshot. At the same
     /// position it would only take that snapshot's place, and the log would have to stay for the one before:
     /// an idle node would keep its log for ever.
-    fn at_its_own_position(&self, frozen: FrozenAt) -> Result<FrozenAt> {
+    fn at_its_own_position(&self, frozen: PositionedSnapshot) -> Result<PositionedSnapshot> {
         let partition = frozen.partition;
         if self.files.newest_index(partition) != frozen.position.index {
             return Ok(frozen);
@@ -298,16 +298,16 @@ impl Snapshots {
 }
 
 /// Spreads writing over time, so that the log's syncs stay quick.
-struct Pace<'a> {
+struct RateLimiter<'a> {
     bytes_per_second: u64,
-    stop: &'a Stop,
+    stop: &'a StopSignal,
     started: Instant,
     spent: u64,
 }
 
-impl<'a> Pace<'a> {
-    fn new(config: &SnapshotConfig, stop: &'a Stop) -> Pace<'a> {
-        Pace { bytes_per_second: config.bytes_per_second, stop, started: clock::now(), spent: 0 }
+impl<'a> RateLimiter<'a> {
+    fn new(config: &SnapshotConfig, stop: &'a StopSignal) -> RateLimiter<'a> {
+        RateLimiter { bytes_per_second: config.bytes_per_second, stop, started: clock::now(), spent: 0 }
     }
 
     /// Waits until so much more may have been written; an error: the node stops.
@@ -433,7 +433,7 @@ mod tests {
             }
             syncs
         });
-        let frozen = FrozenAt {
+        let frozen = PositionedSnapshot {
             partition: 0,
             position: Position { term: 2, index: 2 },
             timestamp_us: 0,

@@ -6,29 +6,29 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use std::sync::Arc;
 use tollgate_cluster::log::LogStats;
-use tollgate_engine::{counters::Counters, engine::Engine, expiry::Expired};
+use tollgate_engine::{counters::Counters, engine::Engine, expiry::ExpiryCounts};
 use tollgate_schema::store::TableMemory;
 
 /// The last facts that each executor and each thread has published.
 #[derive(Debug, Default)]
 pub struct StatusBoard {
     /// By executor.
-    executors: Vec<Mutex<ExecutorFacts>>,
-    pub log: Mutex<LogFacts>,
-    pub snapshots: Mutex<SnapshotFacts>,
-    pub recovery: Mutex<RecoveryFacts>,
+    executors: Vec<Mutex<ExecutorMetrics>>,
+    pub log: Mutex<LogMetrics>,
+    pub snapshots: Mutex<SnapshotMetrics>,
+    pub recovery: Mutex<RecoveryMetrics>,
 }
 
 /// What an executor publishes every tick.
 #[derive(Clone, Debug, Default)]
-struct ExecutorFacts {
+struct ExecutorMetrics {
     counters: Counters,
-    partitions: Vec<PartitionFacts>,
+    partitions: Vec<PartitionMetrics>,
     last_timestamp_us: i64,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct PartitionFacts {
+pub struct PartitionMetrics {
     pub partition: u16,
     pub leads: bool,
     pub applied_index: u64,
@@ -37,7 +37,7 @@ pub struct PartitionFacts {
     /// First and next offset of each stream, by table.
     pub streams: Vec<(u16, u64, u64)>,
     /// What expiry did to each table with a TTL.
-    pub expired: Vec<Expired>,
+    pub expired: Vec<ExpiryCounts>,
 }
 
 /// What the node is to a partition.
@@ -49,7 +49,7 @@ pub struct PartitionRole {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct LogFacts {
+pub struct LogMetrics {
     pub stats: LogStats,
     pub syncs: u64,
     /// Time in write and sync.
@@ -57,7 +57,7 @@ pub struct LogFacts {
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct SnapshotFacts {
+pub struct SnapshotMetrics {
     pub taken: u64,
     pub failed: u64,
     pub last_bytes: u64,
@@ -68,7 +68,7 @@ pub struct SnapshotFacts {
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct RecoveryFacts {
+pub struct RecoveryMetrics {
     pub ms: u64,
     pub blocks: u64,
     /// Snapshots that were damaged and passed over.
@@ -103,7 +103,7 @@ impl StatusBoard {
             let place = place.unwrap_or_else(|| {
                 facts
                     .partitions
-                    .push(PartitionFacts { partition: partition.id, ..PartitionFacts::default() });
+                    .push(PartitionMetrics { partition: partition.id, ..PartitionMetrics::default() });
                 facts.partitions.len() - 1
             });
             let shown = &mut facts.partitions[place];
@@ -125,7 +125,7 @@ impl StatusBoard {
 
     /// Of all partitions, in order.
     pub fn roles(&self) -> Vec<PartitionRole> {
-        let role = |facts: &PartitionFacts| PartitionRole {
+        let role = |facts: &PartitionMetrics| PartitionRole {
             partition: facts.partition,
             leads: facts.leads,
             applied_index: facts.applied_index,
@@ -145,7 +145,7 @@ impl StatusBoard {
 
     /// Sums a measure over the tables of all partitions.
     pub(crate) fn sum_tables(&self, measure: impl Fn(&TableMemory) -> u64) -> u64 {
-        let sum = |facts: &ExecutorFacts| {
+        let sum = |facts: &ExecutorMetrics| {
             facts.partitions.iter().flat_map(|it| &it.memory).map(&measure).sum::<u64>()
         };
         self.executors.iter().map(|facts| sum(&facts.lock())).sum()
@@ -157,7 +157,7 @@ impl StatusBoard {
     }
 
     /// Facts of all partitions, in order.
-    pub fn partitions(&self) -> Vec<PartitionFacts> {
+    pub fn partitions(&self) -> Vec<PartitionMetrics> {
         let mut all: Vec<_> =
             self.executors.iter().flat_map(|facts| facts.lock().partitions.clone()).collect();
         all.sort_by_key(|p| p.partition);

@@ -7,7 +7,7 @@ use tollgate_schema::{catalog::TableId, store::StreamSlice};
 
 /// Rows that are asked for.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct SliceRange {
     pub stream: TableId,
     pub partition: PartitionId,
     /// The first offset; of rows that are gone, the first that is kept.
@@ -18,7 +18,7 @@ pub struct Wanted {
 
 /// What an executor is asked.
 pub struct SliceRequest {
-    pub wanted: Wanted,
+    pub wanted: SliceRange,
     /// `None`: the partition is not led here, or the stream was dropped.
     pub reply: oneshot::Sender<Option<StreamSlice>>,
 }
@@ -26,7 +26,7 @@ pub struct SliceRequest {
 impl SliceRequest {
     /// Rows that are not committed are seen by nobody, so the slice ends before them.
     pub(super) fn answer(self, partition: Option<&Partition>, ends: &HighWatermarks) {
-        let Wanted { stream, partition: number, from, bytes } = self.wanted;
+        let SliceRange { stream, partition: number, from, bytes } = self.wanted;
         let store = partition.filter(|partition| partition.serves()).map(Partition::store);
         let slice = store
             .filter(|store| store.catalog().table(stream).is_stream())

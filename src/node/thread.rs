@@ -15,7 +15,7 @@ const EXIT_FATAL: i32 = 70;
 /// Does work that the data depends on. Its failure is logged here, once, and ends the process at once; so
 /// does its panic.
 pub(crate) fn guarded<T, E: Display>(name: &str, work: impl FnOnce() -> Result<T, E>) -> T {
-    let guard = EndOnPanic;
+    let guard = ExitOnPanic;
     let done = work().unwrap_or_else(|error| {
         tracing::error!(thread = name, "the server cannot go on: {error:#}");
         logging::exit(EXIT_FATAL);
@@ -25,9 +25,9 @@ pub(crate) fn guarded<T, E: Display>(name: &str, work: impl FnOnce() -> Result<T
 }
 
 /// Ends the process when it is dropped, so it is forgotten once the work is done.
-pub(super) struct EndOnPanic;
+pub(super) struct ExitOnPanic;
 
-impl Drop for EndOnPanic {
+impl Drop for ExitOnPanic {
     fn drop(&mut self) {
         crate::os::crash::notify();
         tracing::error!("a thread that the data depends on panicked; the server ends");

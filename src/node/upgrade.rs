@@ -18,7 +18,7 @@ use tollgate_cluster::{
     },
     replica::Position,
 };
-use tollgate_engine::{call::PartitionId, partition::FrozenAt};
+use tollgate_engine::{call::PartitionId, partition::PositionedSnapshot};
 
 /// Opens a node's log, of either layout.
 pub(crate) fn open_log(
@@ -115,6 +115,6 @@ fn write_snapshot(
     recover::check(group, &blocks, head.as_ref())?;
     // The group had one voter, so all that it wrote is committed.
     recovery.replay(&mut partition, group, &blocks, group.last_index(), &mut report)?;
-    let view = FrozenAt { position, ..partition.view() };
+    let view = PositionedSnapshot { position, ..partition.view() };
     recovery.snapshots.write(view, start.members.clone(), clock::wall_us(), &mut |_| Ok(())).map(drop)
 }

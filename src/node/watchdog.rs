@@ -9,7 +9,7 @@ use crate::{
     config::{Milliseconds, ProceduresConfig},
     limits,
     memory_pool::MemoryPool,
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
 };
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ use std::{
 };
 use tollgate_engine::{
     call::PartitionId,
-    running::{Running, RunningCall},
+    running::{CallTracker, RunningCall},
 };
 use tollgate_procedures::{Procedure, SharedRegistry};
 use tollgate_schema::nearest::did_you_mean;
@@ -39,31 +39,31 @@ pub struct Watchdog {
     /// The same for some procedures, by their name in lower case.
     limits: FxHashMap<String, Option<Duration>>,
     watched: Mutex<Vec<Watched>>,
-    stop: Stop,
+    stop: StopSignal,
     /// Calls have come since the last look.
     has_work: AtomicBool,
     thread: OnceLock<Thread>,
 }
 
 struct Watched {
-    running: Arc<Running>,
-    seen: Option<Seen>,
+    running: Arc<CallTracker>,
+    seen: Option<ObservedCall>,
     /// Its call was canceled before its time limit.
     is_canceled: bool,
 }
 
 /// A call that was there at the last look.
 #[derive(Clone, Copy)]
-struct Seen {
+struct ObservedCall {
     call: RunningCall,
     since: Instant,
     /// What was done about it last.
-    measure: Measure,
+    measure: Escalation,
 }
 
 /// What is done about a call, one after the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Measure {
+enum Escalation {
     Nothing,
     /// It has to make way for others and begin again alone.
     MakeWay,
@@ -132,7 +132,7 @@ impl Watchdog {
     }
 
     /// Calls that run there are looked after, until nobody else knows the place.
-    pub(crate) fn watch(&self, running: &Arc<Running>) {
+    pub(crate) fn watch(&self, running: &Arc<CallTracker>) {
         let pool = self.memory_pool.clone();
         running.interrupt.limit_memory(move || {
             let mut memory = pool.reservation();
@@ -184,7 +184,7 @@ impl Watchdog {
         for Watched { running, seen, .. } in watched.iter_mut() {
             let call = running.call();
             let Some(found) = seen.as_mut().filter(|seen| Some(seen.call) == call) else {
-                *seen = call.map(|call| Seen { call, since: now, measure: Measure::Nothing });
+                *seen = call.map(|call| ObservedCall { call, since: now, measure: Escalation::Nothing });
                 continue;
             };
             let registry = self.registry.get();
@@ -199,7 +199,7 @@ impl Watchdog {
         }
     }
 
-    fn take(&self, measure: Measure, running: &Running, call: RunningCall) {
+    fn take(&self, measure: Escalation, running: &CallTracker, call: RunningCall) {
         let registry = self.registry.get();
         let (called, caller) = (&registry.get(call.procedure).procedure, running.caller());
         let procedure = &called.name;
@@ -209,20 +209,20 @@ impl Watchdog {
         };
         let limit = self.limit_of(called).unwrap_or_default();
         match notice(measure, procedure, &place, limit) {
-            Some(notice) if measure == Measure::Tell => tracing::warn!(%caller, "{notice}"),
+            Some(notice) if measure == Escalation::Tell => tracing::warn!(%caller, "{notice}"),
             Some(notice) => tracing::error!(%caller, "{notice}"),
             None => {}
         }
         match measure {
-            Measure::MakeWay => running.end(call.number, "it makes way for others"),
-            Measure::End => {
+            Escalation::MakeWay => running.end(call.number, "it makes way for others"),
+            Escalation::End => {
                 let reason = format!(
                     "{procedure} ran for {limit:?} and was ended; nothing was done. If it may take longer, raise \
                      procedures.time_limits_ms"
                 );
                 running.end(call.number, &reason);
             }
-            Measure::Nothing | Measure::Tell | Measure::GiveUp => {}
+            Escalation::Nothing | Escalation::Tell | Escalation::GiveUp => {}
         }
     }
 
@@ -244,7 +244,7 @@ impl Watchdog {
     /// Returns whether a long call still holds its partitions although it was canceled.
     pub(super) fn has_canceled_call(&self) -> bool {
         self.watched.lock().iter().any(|Watched { running, seen, is_canceled }| {
-            let has_timed_out = seen.is_some_and(|seen| seen.measure >= Measure::End);
+            let has_timed_out = seen.is_some_and(|seen| seen.measure >= Escalation::End);
             running.is_alone() && running.call().is_some() && (*is_canceled || has_timed_out)
         })
     }
@@ -254,13 +254,13 @@ impl Watchdog {
         let now = clock::now();
         let watched = self.watched.lock();
         let long = watched.iter().filter_map(|Watched { running, seen, .. }| {
-            let Seen { call, since, measure } = (*seen)?;
-            (running.call() == Some(call) && measure >= Measure::Tell).then(|| LongCall {
+            let ObservedCall { call, since, measure } = (*seen)?;
+            (running.call() == Some(call) && measure >= Escalation::Tell).then(|| LongCall {
                 procedure: self.registry.get().get(call.procedure).procedure.name.clone(),
                 partition: call.partition,
                 caller: running.caller(),
                 running_ms: now.duration_since(since).as_millis() as u64,
-                cannot_be_ended: measure == Measure::GiveUp,
+                cannot_be_ended: measure == Escalation::GiveUp,
             })
         });
         long.collect()
@@ -273,16 +273,16 @@ fn make_way_after(procedure: &Procedure) -> Duration {
 }
 
 /// What the log says of a measure. Whether a call that is to end does so shows only afterwards.
-fn notice(measure: Measure, procedure: &str, place: &str, limit: Duration) -> Option<String> {
+fn notice(measure: Escalation, procedure: &str, place: &str, limit: Duration) -> Option<String> {
     match measure {
-        Measure::Nothing | Measure::MakeWay => None,
-        Measure::Tell => {
+        Escalation::Nothing | Escalation::MakeWay => None,
+        Escalation::Tell => {
             Some(format!("a call of {procedure} has run for a second; other calls of {place} wait for it"))
         }
-        Measure::End => Some(format!(
+        Escalation::End => Some(format!(
             "a call of {procedure} has run for {limit:?}: it is being ended, and what it did will be undone"
         )),
-        Measure::GiveUp => Some(format!(
+        Escalation::GiveUp => Some(format!(
             "a call of {procedure} can't be ended, for it never asks for a table or the time: {place} will answer \
              nobody until it ends by itself or the node is restarted"
         )),
@@ -291,16 +291,16 @@ fn notice(measure: Measure, procedure: &str, place: &str, limit: Duration) -> Op
 
 /// What is due for a call that has run so long. `make_way_after`: how long it may hold up others; `None`: it
 /// runs alone.
-fn measure(running: Duration, make_way_after: Option<Duration>, limit: Option<Duration>) -> Measure {
+fn measure(running: Duration, make_way_after: Option<Duration>, limit: Option<Duration>) -> Escalation {
     let limit = limit.unwrap_or(Duration::MAX);
     match make_way_after {
-        Some(after) if running >= after + ENDS_WITHIN => Measure::GiveUp,
-        Some(after) if running >= after => Measure::MakeWay,
-        Some(_) => Measure::Nothing,
-        None if running >= limit.saturating_add(ENDS_WITHIN) => Measure::GiveUp,
-        None if running >= limit => Measure::End,
-        None if running >= TELL_AFTER => Measure::Tell,
-        None => Measure::Nothing,
+        Some(after) if running >= after + ENDS_WITHIN => Escalation::GiveUp,
+        Some(after) if running >= after => Escalation::MakeWay,
+        Some(_) => Escalation::Nothing,
+        None if running >= limit.saturating_add(ENDS_WITHIN) => Escalation::GiveUp,
+        None if running >= limit => Escalation::End,
+        None if running >= TELL_AFTER => Escalation::Tell,
+        None => Escalation::Nothing,
     }
 }
 
@@ -326,32 +326,32 @@ impl WatchdogThread {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tollgate_procedures::{builtin::logs::LogAppend, own_call::OwnCall, tasks::RunTaskInPartition};
+    use tollgate_procedures::{builtin::logs::LogAppend, own_call::SystemCall, tasks::RunTaskInPartition};
 
     #[test]
     fn one_measure_after_the_other() {
         let ms = Duration::from_millis;
         let among_others =
-            [(0, Measure::Nothing), (10, Measure::MakeWay), (999, Measure::MakeWay), (1010, Measure::GiveUp)];
+            [(0, Escalation::Nothing), (10, Escalation::MakeWay), (999, Escalation::MakeWay), (1010, Escalation::GiveUp)];
         for (running, expected) in among_others {
             assert_eq!(measure(ms(running), Some(MAKES_WAY_AFTER), Some(ms(5000))), expected, "{running} ms");
         }
-        let bounded = [(999, Measure::Nothing), (1000, Measure::MakeWay), (2000, Measure::GiveUp)];
+        let bounded = [(999, Escalation::Nothing), (1000, Escalation::MakeWay), (2000, Escalation::GiveUp)];
         for (running, expected) in bounded {
             assert_eq!(measure(ms(running), Some(BOUNDED_MAKES_WAY_AFTER), None), expected, "{running} ms");
         }
         let alone = [
-            (999, Measure::Nothing),
-            (1000, Measure::Tell),
-            (4999, Measure::Tell),
-            (5000, Measure::End),
-            (6000, Measure::GiveUp),
+            (999, Escalation::Nothing),
+            (1000, Escalation::Tell),
+            (4999, Escalation::Tell),
+            (5000, Escalation::End),
+            (6000, Escalation::GiveUp),
         ];
         for (running, expected) in alone {
             assert_eq!(measure(ms(running), None, Some(ms(5000))), expected, "{running} ms");
         }
-        assert_eq!(measure(ms(u64::MAX), None, None), Measure::Tell, "it may take as long as it likes");
-        assert_eq!(measure(ms(100), None, Some(ms(100))), Measure::End, "a limit below a second");
+        assert_eq!(measure(ms(u64::MAX), None, None), Escalation::Tell, "it may take as long as it likes");
+        assert_eq!(measure(ms(100), None, Some(ms(100))), Escalation::End, "a limit below a second");
     }
 
     #[test]
@@ -368,12 +368,12 @@ mod tests {
     fn a_call_is_not_said_to_have_ended_before_it_has() {
         let notice =
             |measure| notice(measure, "Stuck", "partition 3", Duration::from_secs(10)).expect("told");
-        let first = notice(Measure::End);
+        let first = notice(Escalation::End);
         assert_eq!(
             first,
             "a call of Stuck has run for 10s: it is being ended, and what it did will be undone"
         );
-        assert!(notice(Measure::GiveUp).starts_with("a call of Stuck can't be ended"));
+        assert!(notice(Escalation::GiveUp).starts_with("a call of Stuck can't be ended"));
     }
 
     #[test]

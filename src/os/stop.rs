@@ -7,12 +7,12 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Told once; every waiter learns of it.
 #[derive(Debug, Default)]
-pub(crate) struct Stop {
+pub(crate) struct StopSignal {
     stopped: Mutex<bool>,
     told: Condvar,
 }
 
-impl Stop {
+impl StopSignal {
     pub(crate) fn stop(&self) {
         *self.stopped.lock() = true;
         self.told.notify_all();
@@ -42,8 +42,8 @@ impl Stop {
     }
 
     /// A stop that is told by SIGINT and SIGTERM. A second signal ends the process at once.
-    pub(crate) fn on_signals() -> io::Result<Arc<Stop>> {
-        let stop = Arc::new(Stop::default());
+    pub(crate) fn on_signals() -> io::Result<Arc<StopSignal>> {
+        let stop = Arc::new(StopSignal::default());
         let told = stop.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let (mut interrupt, mut terminate) = {
@@ -75,7 +75,7 @@ pub(crate) struct Interrupts(Arc<Mutex<Interruption>>);
 #[derive(Default)]
 struct Interruption {
     has_come: bool,
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
 }
 
 impl Interrupts {
@@ -97,7 +97,7 @@ impl Interrupts {
 
     /// A stop that is told by SIGINT, until the next one is asked for. `None`: a SIGINT has come, perhaps
     /// between two things that are done, and nothing more is to be begun.
-    pub(crate) fn next_stop(&self) -> Option<Arc<Stop>> {
+    pub(crate) fn next_stop(&self) -> Option<Arc<StopSignal>> {
         let mut interruption = self.0.lock();
         interruption.stop = Arc::default();
         (!interruption.has_come).then(|| interruption.stop.clone())
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_wait_ends_at_its_deadline_or_when_told() {
-        let stop = Arc::new(Stop::default());
+        let stop = Arc::new(StopSignal::default());
         assert!(!stop.wait_until(clock::now() + Duration::from_millis(1)));
         let waiter = {
             let stop = stop.clone();

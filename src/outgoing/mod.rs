@@ -66,18 +66,18 @@ pub(crate) struct Response {
 /// The reason a request failed. The caller adds the service's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct NoAnswer(String);
+pub(crate) struct RequestError(String);
 
-impl From<reqwest::Error> for NoAnswer {
-    fn from(error: reqwest::Error) -> NoAnswer {
+impl From<reqwest::Error> for RequestError {
+    fn from(error: reqwest::Error) -> RequestError {
         let error = error.without_url();
         let cause = match error.is_connect() && error.is_timeout() {
             true => "the connection attempt timed out".to_string(),
             false => root_cause(&error),
         };
         match error.proxy_url() {
-            Some(proxy) => NoAnswer(format!("proxy {}: {cause}", proxy.origin().ascii_serialization())),
-            None => NoAnswer(cause),
+            Some(proxy) => RequestError(format!("proxy {}: {cause}", proxy.origin().ascii_serialization())),
+            None => RequestError(cause),
         }
     }
 }
@@ -103,29 +103,29 @@ impl Client {
     }
 
     /// Sends the request once and reads the whole response.
-    pub(crate) async fn send(&self, request: Request) -> Result<Response, NoAnswer> {
+    pub(crate) async fn send(&self, request: Request) -> Result<Response, RequestError> {
         let time_max = request.time_max;
         let response = tokio::time::timeout(time_max, self.exchange(request)).await;
-        response.map_err(|_| NoAnswer(format!("it did not answer within {} s", time_max.as_secs())))?
+        response.map_err(|_| RequestError(format!("it did not answer within {} s", time_max.as_secs())))?
     }
 
     /// Like [`Client::send`], for threads without a runtime.
-    pub(crate) fn send_blocking(&self, request: Request) -> Result<Response, NoAnswer> {
+    pub(crate) fn send_blocking(&self, request: Request) -> Result<Response, RequestError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| NoAnswer(error.to_string()))?;
+        let runtime = runtime.map_err(|error| RequestError(error.to_string()))?;
         let response = runtime.block_on(self.send(request));
         // Dropping the runtime would wait for a stalled DNS lookup.
         runtime.shutdown_background();
         response
     }
 
-    async fn exchange(&self, request: Request) -> Result<Response, NoAnswer> {
+    async fn exchange(&self, request: Request) -> Result<Response, RequestError> {
         let Request { method, url, headers, body, answer_bytes_max, .. } = request;
         let client = builder::builder(&url, self.tls.as_deref());
         let client =
-            client.map_err(|error| NoAnswer(error.to_string()))?.pool_max_idle_per_host(0).build()?;
-        let target = url.to_reqwest().map_err(|error| NoAnswer(format!("the URL {error}")))?;
-        let verb = method.parse().map_err(|_| NoAnswer(format!("invalid HTTP method {method:?}")))?;
+            client.map_err(|error| RequestError(error.to_string()))?.pool_max_idle_per_host(0).build()?;
+        let target = url.to_reqwest().map_err(|error| RequestError(format!("the URL {error}")))?;
+        let verb = method.parse().map_err(|_| RequestError(format!("invalid HTTP method {method:?}")))?;
         // S3 signatures cover the host as it was configured, before normalization.
         let mut request = client.request(verb, target).header(header::HOST, url.authority());
         // hyper omits the length of an empty body, but some servers require it for these methods.
@@ -139,7 +139,7 @@ impl Client {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await? {
             if body.len() + chunk.len() > answer_bytes_max {
-                return Err(NoAnswer(format!(
+                return Err(RequestError(format!(
                     "the response exceeds the length limit of {answer_bytes_max} bytes"
                 )));
             }

@@ -38,7 +38,7 @@ fn request(url: &str) -> Request {
 }
 
 /// What became of a request that is answered so, and what was asked.
-fn asked(answer: &[u8]) -> (Result<Response, NoAnswer>, String) {
+fn asked(answer: &[u8]) -> (Result<Response, RequestError>, String) {
     run(async {
         let (listener, at) = listen().await;
         let serve = async { answer_once(listener.accept().await.expect("a connection").0, answer).await };

@@ -18,7 +18,7 @@ use crate::{
         replication::{Leadership, Replication},
     },
     os::clock,
-    ports::client::{Voucher, discard_rest},
+    ports::client::{ClientIdentity, discard_rest},
     tls::Stream,
 };
 use anyhow::Result;
@@ -35,7 +35,7 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout, timeout_at},
 };
-use tollgate_cluster::consensus::{ChangeRefusal, Consensus, CopyAge, MemberView, Role, TICK_MS, Tenure};
+use tollgate_cluster::consensus::{MembershipError, Consensus, Staleness, MemberView, Role, TICK_MS, LeaderEpoch};
 use tollgate_engine::{engine::Engine, expiry::Retention};
 use tollgate_procedures::schema_change::GIVEN_AT_START;
 
@@ -170,7 +170,7 @@ impl Cluster {
     /// This node's own rows, if it does not lead and they are no older than that. One that was removed has
     /// none to give: it would never hear that a user is disabled.
     pub(crate) fn copy(&self, age_max: Duration) -> Option<LocalCopy> {
-        let CopyAge { index, age_us } = self.replication.read(|now| now.copy_age(clock::stopwatch_us()))?;
+        let Staleness { index, age_us } = self.replication.read(|now| now.copy_age(clock::stopwatch_us()))?;
         let copy = LocalCopy { index, age: Duration::from_micros(age_us) };
         let is_member = || self.replication.read(Consensus::view).members[0].role.is_member();
         (copy.age <= age_max && self.replication.leadership().tenure.is_none() && is_member()).then_some(copy)
@@ -180,7 +180,7 @@ impl Cluster {
     pub(crate) async fn way_to_leader(
         &self,
         service: Service,
-        voucher: &Voucher,
+        voucher: &ClientIdentity,
     ) -> Result<Option<(u64, Stream)>, NoRoute> {
         let since = clock::now();
         while let Route::Leader(leader) = self.route().await? {
@@ -227,7 +227,7 @@ impl Cluster {
         &self,
         leader: u64,
         service: Service,
-        voucher: Option<Voucher>,
+        voucher: Option<ClientIdentity>,
         since: Instant,
     ) -> Result<Option<Stream>, NoRoute> {
         let profile = self.roster.lock().get(leader).cloned();
@@ -288,7 +288,7 @@ impl Cluster {
     pub(crate) async fn accept(
         self: &Arc<Self>,
         (socket, slot): Arrival,
-    ) -> io::Result<(Stream, Service, Voucher)> {
+    ) -> io::Result<(Stream, Service, ClientIdentity)> {
         let (cluster, socket) = (self.clone(), tokio::net::TcpStream::from_std(socket)?);
         slot.authenticate(async move {
             relay::accept(&cluster.connector, cluster.id.get().copied(), socket).await
@@ -333,19 +333,19 @@ impl Cluster {
 
     /// Has another node lead: the one that is `wanted`, or the best. Calls that were taken are answered
     /// first; those that come meanwhile wait, and go to the successor. Must be run to its end.
-    pub(crate) async fn hand_over(&self, wanted: Option<u64>) -> Result<(), ChangeRefusal> {
-        let tenure = self.replication.leadership().tenure.ok_or(ChangeRefusal::NotLeader)?;
+    pub(crate) async fn hand_over(&self, wanted: Option<u64>) -> Result<(), MembershipError> {
+        let tenure = self.replication.leadership().tenure.ok_or(MembershipError::NotLeader)?;
         let successor = self.replication.read(|consensus| consensus.successor(wanted))?;
         self.settle(tenure).await;
         self.replication.change(|consensus| consensus.hand_over(successor));
         match self.route().await {
             Ok(Route::Leader(_)) => Ok(()),
-            Ok(Route::Here(_)) | Err(_) => Err(ChangeRefusal::NoSuccessor),
+            Ok(Route::Here(_)) | Err(_) => Err(MembershipError::NoSuccessor),
         }
     }
 
     /// The same with this node as the successor, which so takes up a leader's duties anew.
-    pub(crate) async fn renew(&self, tenure: Tenure) {
+    pub(crate) async fn renew(&self, tenure: LeaderEpoch) {
         self.settle(tenure).await;
         self.replication.change(|consensus| {
             if consensus.tenure() == Some(tenure) {
@@ -354,7 +354,7 @@ impl Cluster {
         });
     }
 
-    async fn settle(&self, tenure: Tenure) {
+    async fn settle(&self, tenure: LeaderEpoch) {
         self.replication.set_serving(tenure, false);
         let settle = async {
             drop(self.admission.write().await);
@@ -366,13 +366,13 @@ impl Cluster {
 
     /// Gives up leading, and asks clients to go elsewhere until the process ends. A leader without a
     /// successor stays as it is.
-    pub(crate) async fn drain(&self) -> Result<(), ChangeRefusal> {
+    pub(crate) async fn drain(&self) -> Result<(), MembershipError> {
         if self.replication.read(Consensus::leader) == Some(self.own.member) {
             // A node that is just taking over has nothing to hand over yet.
             drop(self.route().await);
         }
         match self.hand_over(None).await {
-            Ok(()) | Err(ChangeRefusal::NotLeader) => {}
+            Ok(()) | Err(MembershipError::NotLeader) => {}
             Err(refusal) => return Err(refusal),
         }
         self.replication.change(Consensus::drain);

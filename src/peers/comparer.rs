@@ -9,12 +9,12 @@ use crate::{
 use anyhow::Result;
 use crossbeam::channel::{RecvTimeoutError, bounded};
 use std::{sync::Arc, time::Duration};
-use tollgate_engine::partition::{FrozenAt, Publish};
+use tollgate_engine::partition::{PositionedSnapshot, Publish};
 
 /// Starts the thread, which ends with the last partition that has what is returned. `every`: how often each
 /// partition has its turn.
 pub(crate) fn start(replication: Replication, executors: Executors, every: Duration) -> Result<Publish> {
-    let (sender, views) = bounded::<FrozenAt>(1);
+    let (sender, views) = bounded::<PositionedSnapshot>(1);
     spawn("comparer", move || {
         lower_priority();
         // Every node sees every turn, so a new leader goes on where the last one was.

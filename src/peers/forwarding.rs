@@ -8,12 +8,12 @@ use super::{
     cluster::{Cluster, NoRoute, Route},
     link::{self, GREETING_MAX, Link},
     relay::Service,
-    ticket::Ending,
+    ticket::CloseReason,
 };
 use crate::{
     limits,
     os::{clock, crash},
-    ports::client::Voucher,
+    ports::client::ClientIdentity,
     tls::Stream,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -103,7 +103,7 @@ impl Cluster {
     pub(crate) async fn open_upstream(
         &self,
         service: Service,
-        voucher: Option<&Voucher>,
+        voucher: Option<&ClientIdentity>,
         receipts: &[u8],
         mut since: Instant,
     ) -> Result<(Stream, Upstream), NoRoute> {
@@ -133,14 +133,14 @@ impl Cluster {
 
     /// Waits until this node has every receipt of an abandoned connection. Returns `None` if it cannot get
     /// them, usually because it has no quorum.
-    pub(crate) async fn resolve(&self, upstream: &Upstream) -> Option<Ending> {
+    pub(crate) async fn resolve(&self, upstream: &Upstream) -> Option<CloseReason> {
         let (id, crash_watch) = upstream.channel.as_ref()?;
         let silence = Duration::from_millis(self.replication.read(|now| now.silence_ms(upstream.leader)));
         let (since, mut barrier) = (clock::now(), None);
         let ending = async {
             while !self.is_superseded(upstream) {
                 if barrier.is_some_and(|index| self.replication.receipts().position().index >= index) {
-                    return Some(Ending::Disconnected);
+                    return Some(CloseReason::Disconnected);
                 }
                 let leader = self.current_leader().await.ok()?;
                 if barrier.is_none() && self.replication.read(Consensus::term) == id.term {
@@ -150,8 +150,8 @@ impl Cluster {
                 sleep(POLL_INTERVAL).await;
             }
             Some(match crash::has_crashed(crash_watch) {
-                Some(true) => Ending::Crashed,
-                _ => Ending::Replaced { last_heard: since.checked_sub(silence).unwrap_or(since) },
+                Some(true) => CloseReason::Crashed,
+                _ => CloseReason::Replaced { last_heard: since.checked_sub(silence).unwrap_or(since) },
             })
         };
         timeout(Duration::from_millis(limits::RECEIPTS_WAIT_MAX_MS), ending).await.ok()?
@@ -186,7 +186,7 @@ impl Cluster {
     async fn command<T: DeserializeOwned>(
         &self,
         leader: u64,
-        voucher: Option<&Voucher>,
+        voucher: Option<&ClientIdentity>,
         command: Command,
         since: Instant,
     ) -> Result<Option<(Stream, T)>, NoRoute> {

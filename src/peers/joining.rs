@@ -10,7 +10,7 @@ use super::{
 use crate::{
     config::Config,
     node::directory::{self, MemberIdentity},
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
 };
 use anyhow::{Result, bail, ensure};
 use std::time::Duration;
@@ -101,7 +101,7 @@ fn check_seeds_if_alone(config: &Config) -> Result<()> {
 pub(crate) fn wait_for_cluster(
     config: &Config,
     candidates: &[Registry],
-    stop: &Stop,
+    stop: &StopSignal,
 ) -> Result<Option<usize>> {
     config.check_cluster()?;
     let (directory, mut told, mut name_attempts) = (&config.data_dir, None, 0);
@@ -118,7 +118,7 @@ pub(crate) fn wait_for_cluster(
         && !directory::has_served(directory)
         && MemberIdentity::read(directory)?.is_none()
     {
-        let SeedAnswers { text: answers, members, .. } = ask_seeds(config)?;
+        let SeedResponses { text: answers, members, .. } = ask_seeds(config)?;
         let has_several_clusters = members.iter().any(|seed| seed.cluster != members[0].cluster);
         match members.first().filter(|_| !has_several_clusters) {
             Some(seed) if seed.names_in_use.contains(&config.cluster.name) => {
@@ -174,7 +174,7 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
 
 /// The answers of the seeds. A node that waits for a cluster does not answer.
 #[derive(Default)]
-struct SeedAnswers {
+struct SeedResponses {
     /// For people; each begins with a semicolon.
     text: String,
     /// The seeds that belong to a cluster.
@@ -182,10 +182,10 @@ struct SeedAnswers {
     lineages: Vec<Lineage>,
 }
 
-fn ask_seeds(config: &Config) -> Result<SeedAnswers> {
+fn ask_seeds(config: &Config) -> Result<SeedResponses> {
     let connector = Connector::new(&config.cluster.tls)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut answers = SeedAnswers::default();
+    let mut answers = SeedResponses::default();
     for seed in &config.cluster.seeds {
         match runtime.block_on(connector.connect(seed, &Greeting::new(Purpose::Nothing, None))) {
             Ok((_, Greeting { sender, lineage, .. })) => {

@@ -5,7 +5,7 @@ use super::{epoch::Lineage, handshake::Handshake, profile::Profile};
 use crate::{
     config::PeerTlsConfig,
     limits,
-    tls::{self, Checksummed, ClientCertificates, Renewable, Stream},
+    tls::{self, Checksummed, ClientCertificates, Reloadable, Stream},
 };
 use anyhow::{Context, Result};
 use bytes::{Buf, Bytes, BytesMut};
@@ -81,7 +81,7 @@ impl Greeting {
 }
 
 /// Makes links, in both directions.
-pub(super) struct Connector(Option<Renewable<(TlsAcceptor, TlsConnector)>>);
+pub(super) struct Connector(Option<Reloadable<(TlsAcceptor, TlsConnector)>>);
 
 impl Connector {
     pub(super) fn new(config: &PeerTlsConfig) -> Result<Connector> {
@@ -94,7 +94,7 @@ impl Connector {
         };
         config
             .is_on()
-            .then(|| Renewable::new(files, load))
+            .then(|| Reloadable::new(files, load))
             .transpose()
             .map(Connector)
             .context("[cluster.tls]")
@@ -102,7 +102,7 @@ impl Connector {
 
     /// Reads the certificates again if they have changed.
     pub(super) fn renew(&self) {
-        self.0.iter().for_each(Renewable::renew);
+        self.0.iter().for_each(Reloadable::renew);
     }
 
     /// Connects to `host:port`, and returns the other end's greeting.

@@ -25,9 +25,9 @@ const DIRECT_BYTES_MAX: usize = 64 << 10;
 
 /// By member: the outlet for what is urgent, then that for entries.
 #[derive(Default)]
-pub(crate) struct Outlets(pub(super) RwLock<BTreeMap<u64, [Arc<Outlet>; 2]>>);
+pub(crate) struct SendQueues(pub(super) RwLock<BTreeMap<u64, [Arc<SendQueue>; 2]>>);
 
-impl Network for Outlets {
+impl Network for SendQueues {
     fn queue(&self, member: u64, frame: Frame) {
         if let Some(outlets) = self.0.read().get(&member) {
             outlets[usize::from(frame.is_bulk())].queue(frame);
@@ -40,11 +40,11 @@ impl Network for Outlets {
 }
 
 #[derive(Default)]
-pub(super) struct Outlet {
+pub(super) struct SendQueue {
     /// `None` without a connection: frames are lost then, for they would be out of date by the next.
     frames: Mutex<Option<VecDeque<Frame>>>,
     writer: Mutex<Option<Writer>>,
-    /// Something is left for [`Outlet::serve`].
+    /// Something is left for [`SendQueue::serve`].
     leftover: Notify,
 }
 
@@ -55,8 +55,8 @@ struct Writer {
     written: usize,
 }
 
-/// Closes the connection when [`Outlet::serve`] ends or is given up.
-struct Connection<'a>(&'a Outlet);
+/// Closes the connection when [`SendQueue::serve`] ends or is given up.
+struct Connection<'a>(&'a SendQueue);
 
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
@@ -65,7 +65,7 @@ impl Drop for Connection<'_> {
     }
 }
 
-impl Outlet {
+impl SendQueue {
     fn queue(&self, frame: Frame) {
         if let Some(frames) = &mut *self.frames.lock()
             && frames.len() < limits::PEER_FRAMES_WAITING_MAX
@@ -149,7 +149,7 @@ mod tests {
         Frame::Digest(Digest { partition, index, tables: Vec::new() })
     }
 
-    fn send(outlet: &Outlet, frame: Frame) {
+    fn send(outlet: &SendQueue, frame: Frame) {
         outlet.queue(frame);
         outlet.flush();
     }
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_small_frame_leaves_without_the_task_and_a_failure_ends_that() {
-        let (outlet, (near, mut far)) = (Outlet::default(), duplex(1_000));
+        let (outlet, (near, mut far)) = (SendQueue::default(), duplex(1_000));
         send(&outlet, frame(0, 1));
         let mut task = pin!(outlet.serve(Box::new(near)));
         assert!(poll_once(task.as_mut()).is_pending());
@@ -181,7 +181,7 @@ mod tests {
     async fn frames_of_several_threads_arrive_whole_and_in_order_however_little_the_socket_takes() {
         const EACH: u64 = 300;
         for room_bytes in [1, 70, 500, 1 << 20] {
-            let (outlet, (near, mut far)) = (Arc::new(Outlet::default()), duplex(room_bytes));
+            let (outlet, (near, mut far)) = (Arc::new(SendQueue::default()), duplex(room_bytes));
             let served = outlet.clone();
             tokio::spawn(async move { served.serve(Box::new(near)).await });
             while outlet.frames.lock().is_none() {

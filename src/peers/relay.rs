@@ -7,7 +7,7 @@ use super::{
     link::{self, Connector, GREETING_MAX},
     profile::Profile,
 };
-use crate::{ports::client::Voucher, tls::Stream};
+use crate::{ports::client::ClientIdentity, tls::Stream};
 use serde::{Deserialize, Serialize};
 use std::io;
 use tokio::{
@@ -42,7 +42,7 @@ pub(super) struct Opening {
     cluster: u64,
     pub(super) service: Service,
     /// `None`: the node speaks for itself, or for many clients.
-    voucher: Option<Voucher>,
+    voucher: Option<ClientIdentity>,
 }
 
 /// A socket between the two threads, with the place that it takes at the peers' port until it has opened.
@@ -61,7 +61,7 @@ pub(super) async fn open(
     leader: &Profile,
     loopback: Option<std::net::SocketAddr>,
     service: Service,
-    voucher: Option<Voucher>,
+    voucher: Option<ClientIdentity>,
 ) -> io::Result<Stream> {
     let connect = async |address: &str| {
         let socket = TcpStream::connect(address).await?;
@@ -95,7 +95,7 @@ pub(super) async fn accept(
     connector: &Connector,
     cluster: Option<u64>,
     mut socket: TcpStream,
-) -> io::Result<(Stream, Service, Voucher)> {
+) -> io::Result<(Stream, Service, ClientIdentity)> {
     let address = socket.peer_addr()?;
     socket.set_nodelay(true)?;
     socket2::SockRef::from(&socket).set_keepalive(true)?;
@@ -110,7 +110,7 @@ pub(super) async fn accept(
         Ok((
             link.into_stream()?,
             opening.service,
-            opening.voucher.unwrap_or(Voucher { address, user: None, user_id: None }),
+            opening.voucher.unwrap_or(ClientIdentity { address, user: None, user_id: None }),
         ))
     };
     timeout(GREETING_MAX, accept).await?

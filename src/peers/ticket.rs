@@ -26,7 +26,7 @@ pub(crate) struct Ticket {
 
 /// How a channel ended, known once this node's log holds everything that was committed through it.
 #[derive(Clone, Copy)]
-pub(crate) enum Ending {
+pub(crate) enum CloseReason {
     /// The leader is still in office.
     Disconnected,
     /// The leader was killed, paused, cut off or deposed.
@@ -84,15 +84,15 @@ impl Ticket {
     }
 
     /// Ends an attempt, given the result of [`Cluster::resolve`]. Succeeds if the request may be resubmitted.
-    pub(crate) fn end_attempt(&mut self, ending: Option<Ending>) -> Result<(), Failure> {
+    pub(crate) fn end_attempt(&mut self, ending: Option<CloseReason>) -> Result<(), Failure> {
         let collected = self.subscription.collected();
         self.receipts = collected.encoded;
         let ending = ending.filter(|_| !collected.has_gap).ok_or_else(outcome_unknown)?;
         let Some(sent) = self.running_since.take() else { return Ok(()) };
         let long = Duration::from_millis(limits::RESUBMITTED_RUNTIME_MAX_MS);
         let suspicion = match ending {
-            Ending::Crashed => "the leader crashed while it had this request",
-            Ending::Replaced { last_heard } if !self.is_bounded && last_heard > sent + long => {
+            CloseReason::Crashed => "the leader crashed while it had this request",
+            CloseReason::Replaced { last_heard } if !self.is_bounded && last_heard > sent + long => {
                 "the leader was lost during this long-running request"
             }
             _ if self.was_lost => "the connection to the leader was lost twice during this request",

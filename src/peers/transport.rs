@@ -7,7 +7,7 @@ use super::{
     admission::{Admission, Slot},
     cluster::{Cluster, TICK},
     link::{Greeting, Link, Purpose},
-    outlet::{Outlet, Outlets},
+    outlet::{SendQueue, SendQueues},
     relay::{self, Arrival},
     roster::Roster,
     transfer::{Download, Transfers},
@@ -58,7 +58,7 @@ pub(crate) struct TransportParts {
     pub(crate) config: Arc<Config>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) socket: TcpSocket,
-    pub(crate) outlets: Arc<Outlets>,
+    pub(crate) outlets: Arc<SendQueues>,
     pub(crate) offers: mpsc::UnboundedReceiver<SnapshotOffer>,
     /// To the net thread.
     pub(crate) relays: mpsc::Sender<Arrival>,
@@ -82,7 +82,7 @@ struct Transport {
     connections: Semaphore,
     transfers: Transfers,
     retention: Arc<RwLock<Retention>>,
-    outlets: Arc<Outlets>,
+    outlets: Arc<SendQueues>,
     /// By member: the tasks that keep its connections. They end when they are dropped.
     senders: Mutex<BTreeMap<u64, JoinSet<()>>>,
 }
@@ -172,7 +172,7 @@ impl Transport {
         for profile in roster.all().filter(|profile| profile.member != self.cluster.own.member) {
             self.cluster.replication.change(|consensus| consensus.introduce(profile.member, &profile.name));
             self.senders.lock().entry(profile.member).or_insert_with(|| {
-                let outlets: [Arc<Outlet>; 2] = Default::default();
+                let outlets: [Arc<SendQueue>; 2] = Default::default();
                 self.outlets.0.write().insert(profile.member, outlets.clone());
                 let send = |(outlet, is_urgent)| self.clone().keep_sending(profile.member, is_urgent, outlet);
                 outlets.into_iter().zip([true, false]).map(send).collect()
@@ -204,7 +204,7 @@ impl Transport {
     }
 
     /// Keeps one connection to a member until that is forgotten.
-    async fn keep_sending(self: Arc<Self>, member: u64, is_urgent: bool, outlet: Arc<Outlet>) {
+    async fn keep_sending(self: Arc<Self>, member: u64, is_urgent: bool, outlet: Arc<SendQueue>) {
         let node = self.cluster.roster.lock().get(member).map(|profile| profile.name.clone());
         let mut was_reached = None;
         loop {
@@ -414,7 +414,7 @@ impl Transport {
     }
 }
 
-async fn send_frames(link: Link, outlet: &Outlet) -> io::Result<()> {
+async fn send_frames(link: Link, outlet: &SendQueue) -> io::Result<()> {
     let (mut read, write) = link.into_stream()?.into_split();
     tokio::select! {
         failure = outlet.serve(write) => failure,

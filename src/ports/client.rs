@@ -1,11 +1,11 @@
 //! A connection as a front end gets it: after the handshake of TLS, and with what is proven of who connects.
 //! It never knows: whether there is such a user.
 
-use super::port::Place;
+use super::port::ConnectionSlot;
 use crate::{
     config::{ClientCertificateRule, TlsConfig},
     limits,
-    tls::{self, ClientCertificates, Renewable, Stream},
+    tls::{self, ClientCertificates, Reloadable, Stream},
 };
 use anyhow::{Context, Result};
 use bytes::BytesMut;
@@ -27,8 +27,8 @@ pub(crate) const SIMULATORS: &str = "(simulators)";
 
 pub(crate) struct Client {
     pub(crate) stream: Stream,
-    pub(crate) place: Place,
-    pub(crate) voucher: Voucher,
+    pub(crate) place: ConnectionSlot,
+    pub(crate) voucher: ClientIdentity,
     /// Another node of the cluster has connected, for a client of its own.
     pub(crate) is_relayed: bool,
     /// Set if that node forwards requests exactly once.
@@ -37,7 +37,7 @@ pub(crate) struct Client {
 
 /// What a node knows for certain of a client, and tells its leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Voucher {
+pub(crate) struct ClientIdentity {
     pub(crate) address: SocketAddr,
     /// Its certificate has this name, or it has logged in as this user at the node that it came to.
     pub(crate) user: Option<String>,
@@ -46,7 +46,7 @@ pub(crate) struct Voucher {
 }
 
 /// `[tls]`, as its files are now.
-pub(crate) struct ServerTls(Renewable<Arc<ServerConfig>>);
+pub(crate) struct ServerTls(Reloadable<Arc<ServerConfig>>);
 
 impl ServerTls {
     /// `None`: the ports speak no TLS.
@@ -64,7 +64,7 @@ impl ServerTls {
             };
             tls::server_config(&certificate, &key, clients)
         };
-        Ok(Some(Arc::new(ServerTls(Renewable::new(files, load).context("[tls]")?))))
+        Ok(Some(Arc::new(ServerTls(Reloadable::new(files, load).context("[tls]")?))))
     }
 
     /// Reads the files if they have changed.

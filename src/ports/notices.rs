@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// One kind of line.
 #[derive(Debug, Default)]
-pub(crate) struct Notice {
+pub(crate) struct ThrottledLog {
     /// When the next may be written, in microseconds of the caller's clock.
     next_us: AtomicU64,
     left_out: AtomicU64,
 }
 
-impl Notice {
+impl ThrottledLog {
     /// How many were left out since the last line, if one may be written now.
     pub(crate) fn due(&self, now_us: u64) -> Option<u64> {
         let next_us = self.next_us.load(Ordering::Relaxed);
@@ -33,7 +33,7 @@ mod tests {
 
     #[test]
     fn one_line_in_a_while_says_how_many_were_left_out() {
-        let (notice, while_us) = (Notice::default(), limits::NOTICE_EVERY_MS * 1000);
+        let (notice, while_us) = (ThrottledLog::default(), limits::NOTICE_EVERY_MS * 1000);
         assert_eq!([0, 1, while_us - 1].map(|now| notice.due(now)), [Some(0), None, None]);
         assert_eq!([while_us, while_us + 1].map(|now| notice.due(now)), [Some(2), None]);
         assert_eq!(notice.due(9 * while_us), Some(1));

@@ -21,7 +21,7 @@ use tokio::task::AbortHandle;
 
 /// Of one port.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rules {
+pub(crate) struct SlotLimits {
     pub(crate) places: usize,
     /// Of those, for one address beyond this machine.
     pub(crate) per_address: usize,
@@ -48,7 +48,7 @@ pub(crate) enum Reason {
 
 /// What a connection does. It says so itself, and takes no lock for it.
 #[derive(Debug, Default)]
-pub(crate) struct Conduct {
+pub(crate) struct Activity {
     pub(crate) has_logged_in: AtomicBool,
     /// When it called last, in microseconds; 0: never.
     pub(crate) called_us: AtomicU64,
@@ -67,9 +67,9 @@ enum Stage {
 
 /// Who gives way first: by stage, since when it lasts, and number. What is kept of a connection is from when
 /// it was looked at last; since then it can only have moved backwards in this order.
-type Rank = (Stage, u64, u64);
+type EvictionRank = (Stage, u64, u64);
 
-impl Conduct {
+impl Activity {
     fn stage(&self, accepted_us: u64, now_us: u64) -> (Stage, u64) {
         match self.called_us.load(Ordering::Relaxed) {
             _ if self.under_way.load(Ordering::Relaxed) > 0 => (Stage::Caller, now_us),
@@ -80,12 +80,12 @@ impl Conduct {
     }
 }
 
-struct Taken {
-    conduct: Arc<Conduct>,
+struct OccupiedSlot {
+    conduct: Arc<Activity>,
     peer: SocketAddr,
     accepted_us: u64,
     rows: Vec<Row>,
-    rank: Rank,
+    rank: EvictionRank,
 }
 
 /// Places that are counted together.
@@ -97,19 +97,19 @@ enum Row {
 }
 
 /// The connections that have a place, ranked by how soon each would give way.
-pub(crate) struct Places {
-    rules: Rules,
-    taken: FxHashMap<u64, Taken>,
-    rows: FxHashMap<Row, BTreeSet<Rank>>,
+pub(crate) struct SlotTable {
+    rules: SlotLimits,
+    taken: FxHashMap<u64, OccupiedSlot>,
+    rows: FxHashMap<Row, BTreeSet<EvictionRank>>,
     last_id: u64,
 }
 
 /// A place that was given, and who had to go for it.
-pub(crate) struct Given {
+pub(crate) struct SlotGrant {
     pub(crate) id: u64,
-    pub(crate) conduct: Arc<Conduct>,
+    pub(crate) conduct: Arc<Activity>,
     pub(crate) is_operators: bool,
-    pub(crate) gone: Option<(SocketAddr, Arc<Conduct>)>,
+    pub(crate) gone: Option<(SocketAddr, Arc<Activity>)>,
 }
 
 /// What counts as one address; `None`: this machine, whose programs, tunnels and proxies are not counted.
@@ -126,12 +126,12 @@ pub(crate) fn network_of(ip: IpAddr) -> IpAddr {
     }
 }
 
-impl Places {
-    pub(crate) fn new(rules: Rules) -> Places {
-        Places { rules, taken: FxHashMap::default(), rows: FxHashMap::default(), last_id: 0 }
+impl SlotTable {
+    pub(crate) fn new(rules: SlotLimits) -> SlotTable {
+        SlotTable { rules, taken: FxHashMap::default(), rows: FxHashMap::default(), last_id: 0 }
     }
 
-    pub(crate) fn rules(&self) -> Rules {
+    pub(crate) fn rules(&self) -> SlotLimits {
         self.rules
     }
 
@@ -141,7 +141,7 @@ impl Places {
     }
 
     /// A place for a newcomer, or why there is none.
-    pub(crate) fn give(&mut self, peer: SocketAddr, now_us: u64) -> Result<Given, Reason> {
+    pub(crate) fn give(&mut self, peer: SocketAddr, now_us: u64) -> Result<SlotGrant, Reason> {
         let (rules, address) = (self.rules, address_of(peer));
         let own = address.map(Row::Of);
         let mut rows: Vec<Row> = [Some(Row::Ordinary), own].into_iter().flatten().collect();
@@ -161,18 +161,18 @@ impl Places {
             }
         }
         self.last_id += 1;
-        let (id, conduct) = (self.last_id, Arc::<Conduct>::default());
+        let (id, conduct) = (self.last_id, Arc::<Activity>::default());
         let is_operators = rows == [Row::Operators];
         let rank = (Stage::Arriving, now_us, id);
         for row in &rows {
             self.rows.entry(*row).or_default().insert(rank);
         }
-        self.taken.insert(id, Taken { conduct: conduct.clone(), peer, accepted_us: now_us, rows, rank });
-        Ok(Given { id, conduct, is_operators, gone })
+        self.taken.insert(id, OccupiedSlot { conduct: conduct.clone(), peer, accepted_us: now_us, rows, rank });
+        Ok(SlotGrant { id, conduct, is_operators, gone })
     }
 
     /// A connection is over; it may have given way before.
-    pub(crate) fn leave(&mut self, id: u64) -> Option<(SocketAddr, Arc<Conduct>)> {
+    pub(crate) fn leave(&mut self, id: u64) -> Option<(SocketAddr, Arc<Activity>)> {
         let taken = self.taken.remove(&id)?;
         for row in &taken.rows {
             let order = self.rows.get_mut(row).expect("it stands there");
@@ -190,7 +190,7 @@ impl Places {
 
     /// Takes the place of whoever gives way first, if somebody has to. Each caller is looked at once in
     /// `silence_us`, however many newcomers there are.
-    fn make_room(&mut self, row: Row, silence_us: u64, now_us: u64) -> Option<(SocketAddr, Arc<Conduct>)> {
+    fn make_room(&mut self, row: Row, silence_us: u64, now_us: u64) -> Option<(SocketAddr, Arc<Activity>)> {
         loop {
             let rank @ (stage, since_us, id) = *self.rows.get(&row)?.first()?;
             if stage == Stage::Caller && now_us.saturating_sub(since_us) < silence_us {
@@ -218,24 +218,24 @@ mod tests {
     const SILENCE: u64 = 1000;
 
     struct World {
-        places: Places,
+        places: SlotTable,
         now_us: u64,
     }
 
     impl World {
         fn new(places: usize, per_address: usize) -> World {
-            let rules = Rules {
+            let rules = SlotLimits {
                 places,
                 per_address,
                 for_operators: 2,
                 looks_at_requests: false,
                 silence_us: SILENCE,
             };
-            World { places: Places::new(rules), now_us: 1 }
+            World { places: SlotTable::new(rules), now_us: 1 }
         }
 
         /// Whoever had to go is told by his port.
-        fn come(&mut self, peer: &str) -> (Result<Given, Reason>, Option<u16>) {
+        fn come(&mut self, peer: &str) -> (Result<SlotGrant, Reason>, Option<u16>) {
             self.now_us += 1;
             let given = self.places.give(peer.parse().expect("an address"), self.now_us);
             let gone = given.as_ref().ok().and_then(|given| Some(given.gone.as_ref()?.0.port()));
@@ -243,13 +243,13 @@ mod tests {
         }
 
         #[track_caller]
-        fn given(&mut self, peer: &str) -> Given {
+        fn given(&mut self, peer: &str) -> SlotGrant {
             let (given, gone) = self.come(peer);
             assert_eq!(gone, None, "{peer}");
             given.unwrap_or_else(|reason| panic!("{peer}: {reason:?}"))
         }
 
-        fn call(&self, given: &Given) {
+        fn call(&self, given: &SlotGrant) {
             given.conduct.called_us.store(self.now_us, Ordering::Relaxed);
         }
     }

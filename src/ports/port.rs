@@ -6,9 +6,9 @@
 pub(crate) use super::places::Reason;
 
 use super::{
-    client::{self, Client, ServerTls, Voucher},
-    notices::Notice,
-    places::{Conduct, Given, Places, Rules},
+    client::{self, Client, ServerTls, ClientIdentity},
+    notices::ThrottledLog,
+    places::{Activity, SlotGrant, SlotTable, SlotLimits},
 };
 use crate::{
     config::Config,
@@ -35,7 +35,7 @@ use tokio::{
 };
 use tollgate_engine::forwarding::Channel;
 
-type Relayed = (Stream, Voucher, Option<Arc<Channel>>);
+type Relayed = (Stream, ClientIdentity, Option<Arc<Channel>>);
 
 const WITHOUT_TLS: &str = "the client speaks without TLS";
 
@@ -49,30 +49,30 @@ pub(crate) struct Ports {
 }
 
 /// Is told the protocol and the address of a client whose TLS was refused, and why.
-pub(crate) type Witness = Arc<dyn Fn(&'static str, SocketAddr, &str) + Send + Sync>;
+pub(crate) type TlsFailureHook = Arc<dyn Fn(&'static str, SocketAddr, &str) + Send + Sync>;
 
 /// What those are told who don't come in, in their protocol; nothing, where it has no words for that.
 #[derive(Clone, Default)]
-pub(crate) struct Farewells {
+pub(crate) struct RejectMessages {
     pub(crate) no_place: Bytes,
     pub(crate) no_tls: Bytes,
 }
 
 impl Ports {
-    pub(crate) fn new(config: &Config, tls: Option<Arc<ServerTls>>, witness: &Witness) -> Ports {
+    pub(crate) fn new(config: &Config, tls: Option<Arc<ServerTls>>, witness: &TlsFailureHook) -> Ports {
         let places = config.limits.connections.min(open_files::connections_max(limits::EXTRA_CONNECTIONS));
         let per_address = match config.limits.connections_per_address {
             0 => places.div_ceil(2),
             most => most,
         };
-        let rules = Rules {
+        let rules = SlotLimits {
             places,
             per_address,
             for_operators: limits::OPERATOR_CONNECTIONS,
             looks_at_requests: false,
             silence_us: limits::CALLER_SILENCE_MS * 1000,
         };
-        let of_http = Rules { looks_at_requests: true, silence_us: limits::HTTP_SILENCE_MS * 1000, ..rules };
+        let of_http = SlotLimits { looks_at_requests: true, silence_us: limits::HTTP_SILENCE_MS * 1000, ..rules };
         let port = |protocol, rules, begins_plain| {
             let port = Port::new(protocol, rules, tls.clone(), witness.clone());
             Arc::new(Port { admits_simulators: config.security.admits_simulators, begins_plain, ..port })
@@ -85,24 +85,24 @@ impl Ports {
 /// One of them.
 pub(crate) struct Port {
     pub protocol: &'static str,
-    places: Mutex<Places>,
+    places: Mutex<SlotTable>,
     farewells: Arc<Semaphore>,
-    refused: [Refused; Reason::ALL.len()],
+    refused: [Rejections; Reason::ALL.len()],
     /// About sockets that could not be accepted.
-    trouble: Notice,
+    trouble: ThrottledLog,
     tls: Option<Arc<ServerTls>>,
-    /// Its clients ask for TLS in their own protocol, so the front end calls [`Place::encrypt`].
+    /// Its clients ask for TLS in their own protocol, so the front end calls [`ConnectionSlot::encrypt`].
     begins_plain: bool,
-    witness: Witness,
+    witness: TlsFailureHook,
     admits_simulators: bool,
     /// Takes the connections that other nodes pass on, once the port is served.
     relayed: OnceLock<mpsc::Sender<Relayed>>,
 }
 
 #[derive(Default)]
-struct Refused {
+struct Rejections {
     count: AtomicU64,
-    notice: Notice,
+    notice: ThrottledLog,
 }
 
 impl Reason {
@@ -146,15 +146,15 @@ impl Reason {
 }
 
 impl Port {
-    fn new(protocol: &'static str, rules: Rules, tls: Option<Arc<ServerTls>>, witness: Witness) -> Port {
+    fn new(protocol: &'static str, rules: SlotLimits, tls: Option<Arc<ServerTls>>, witness: TlsFailureHook) -> Port {
         let farewells = Arc::new(Semaphore::new(limits::FAREWELLS_MAX));
-        let (places, refused) = (Mutex::new(Places::new(rules)), Default::default());
+        let (places, refused) = (Mutex::new(SlotTable::new(rules)), Default::default());
         Port {
             protocol,
             places,
             farewells,
             refused,
-            trouble: Notice::default(),
+            trouble: ThrottledLog::default(),
             tls,
             begins_plain: false,
             witness,
@@ -182,7 +182,7 @@ impl Port {
     pub(crate) async fn accept<F>(
         self: &Arc<Port>,
         listener: TcpListener,
-        farewells: Farewells,
+        farewells: RejectMessages,
         serve: impl Fn(Client) -> F + Clone + Send + 'static,
     ) where
         F: Future<Output = io::Result<()>> + Send + 'static,
@@ -219,14 +219,14 @@ impl Port {
                     false => port.shake_hands(socket, peer, no_tls).await?,
                 };
                 let user = if is_simulator { Some(client::SIMULATORS.into()) } else { stream.peer_name() };
-                let voucher = Voucher { address: peer, user, user_id: None };
+                let voucher = ClientIdentity { address: peer, user, user_id: None };
                 serve(Client { stream, place, voucher, is_relayed: false, channel: None }).await
             });
         }
     }
 
     /// Has a connection served that another node has passed on.
-    pub(crate) async fn take_relayed(&self, stream: Stream, voucher: Voucher, channel: Option<Arc<Channel>>) {
+    pub(crate) async fn take_relayed(&self, stream: Stream, voucher: ClientIdentity, channel: Option<Arc<Channel>>) {
         if let Some(relayed) = self.relayed.get() {
             // A port that is no longer served hangs up.
             let _ = relayed.send((stream, voucher, channel)).await;
@@ -251,7 +251,7 @@ impl Port {
     fn spawn(
         self: &Arc<Port>,
         peer: SocketAddr,
-        conduct: &Conduct,
+        conduct: &Activity,
         served: impl Future<Output = io::Result<()>> + Send + 'static,
     ) {
         let port = self.clone();
@@ -286,17 +286,17 @@ impl Port {
     }
 
     /// Whoever has to go for it is cut off.
-    fn place_for(self: &Arc<Port>, peer: SocketAddr) -> Option<Place> {
+    fn place_for(self: &Arc<Port>, peer: SocketAddr) -> Option<ConnectionSlot> {
         let given = self.places.lock().give(peer, self.now_us());
         match given {
-            Ok(Given { id, conduct, is_operators, gone }) => {
+            Ok(SlotGrant { id, conduct, is_operators, gone }) => {
                 if let Some((gone, conduct)) = gone {
                     self.refuse(gone, Reason::GaveWay, None);
                     if let Some(task) = conduct.task.get() {
                         task.abort();
                     }
                 }
-                Some(Place { port: self.clone(), id, peer, conduct, is_operators })
+                Some(ConnectionSlot { port: self.clone(), id, peer, conduct, is_operators })
             }
             Err(reason) => {
                 self.refuse(peer, reason, None);
@@ -360,15 +360,15 @@ impl Port {
 }
 
 /// A connection's, as long as it lives.
-pub(crate) struct Place {
+pub(crate) struct ConnectionSlot {
     port: Arc<Port>,
     id: u64,
     pub peer: SocketAddr,
-    conduct: Arc<Conduct>,
+    conduct: Arc<Activity>,
     is_operators: bool,
 }
 
-impl Place {
+impl ConnectionSlot {
     /// There was no other: it is for an operator's request.
     pub(crate) fn is_operators(&self) -> bool {
         self.is_operators
@@ -408,10 +408,10 @@ impl Place {
     }
 
     /// It does not give way until this is dropped.
-    pub(crate) fn under_way(self: &Arc<Place>) -> UnderWay {
+    pub(crate) fn under_way(self: &Arc<ConnectionSlot>) -> InFlight {
         self.conduct.under_way.fetch_add(1, Ordering::Relaxed);
         self.called();
-        UnderWay(self.clone())
+        InFlight(self.clone())
     }
 
     pub(crate) fn is_under_way(&self) -> bool {
@@ -424,16 +424,16 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.port.places.lock().leave(self.id);
     }
 }
 
 /// Something a connection is owed.
-pub(crate) struct UnderWay(Arc<Place>);
+pub(crate) struct InFlight(Arc<ConnectionSlot>);
 
-impl Drop for UnderWay {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.0.called();
         self.0.conduct.under_way.fetch_sub(1, Ordering::Relaxed);
@@ -446,7 +446,7 @@ mod tests {
 
     #[tokio::test]
     async fn whoever_is_turned_away_is_told_so() {
-        let ports = Ports::new(&Config::default(), None, &(Arc::new(|_, _, _: &str| ()) as Witness));
+        let ports = Ports::new(&Config::default(), None, &(Arc::new(|_, _, _: &str| ()) as TlsFailureHook));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         // As clients do, it speaks first.

@@ -1,7 +1,7 @@
 //! Detects deployments that would overwrite changes made on the server since the client last synchronized.
 
 use super::{RulesService, deployment::version};
-use crate::calls::schema_change::{SchemaRefusal, beside};
+use crate::calls::schema_change::{SchemaRejection, beside};
 use tollgate_procedures::rules::{
     deployments::{self, Deployment},
     diff::{self, Difference},
@@ -25,14 +25,14 @@ impl WorkingCopy {
     /// Returns a warning if `candidate` may replace `active` although that discards something.
     ///
     /// # Errors
-    /// Returns [`SchemaRefusal::Conflict`] if it may not.
+    /// Returns [`SchemaRejection::Conflict`] if it may not.
     pub(super) async fn check(
         self,
         service: &RulesService,
         history: &[Deployment],
         (ruleset, active): (Ruleset, PackDef),
         candidate: PackDef,
-    ) -> Result<Option<String>, SchemaRefusal> {
+    ) -> Result<Option<String>, SchemaRejection> {
         let base = deployments::common_base(history, ruleset, &self.bases);
         let base_pack = match base {
             Some(base) if base == ruleset => return Ok(None),
@@ -68,7 +68,7 @@ impl WorkingCopy {
         if self.force || !is_conflict {
             return Ok(Some(format!("{report}\nThis deployment overwrites:{lost}")));
         }
-        Err(SchemaRefusal::Conflict(format!(
+        Err(SchemaRejection::Conflict(format!(
             "{report}\nDeploying would overwrite:{lost}\nNothing was deployed. Get these changes with \
              `tollgate rules pull`, or discard them with `tollgate rules deploy --force`"
         )))

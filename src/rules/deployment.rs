@@ -5,7 +5,7 @@ use super::{RulesService, conflict::WorkingCopy};
 use crate::{
     calls::{
         own,
-        schema_change::{SchemaRefusal, beside},
+        schema_change::{SchemaRejection, beside},
     },
     security::{Caller, subject},
 };
@@ -35,7 +35,7 @@ const NEWER_FILES: &str = "another node was started with newer schemas or packs 
 
 /// Who changes a pack, and on what condition.
 #[derive(Default)]
-pub(crate) struct Order {
+pub(crate) struct DeployRequest {
     /// `None`: the server itself.
     pub(crate) caller: Option<Caller>,
     pub(crate) author: Option<String>,
@@ -64,11 +64,11 @@ enum Approval {
 }
 
 /// The pack of that name, in any case.
-pub(crate) fn in_force<'r>(registry: &'r Registry, name: &str) -> Result<&'r PackDef, SchemaRefusal> {
+pub(crate) fn in_force<'r>(registry: &'r Registry, name: &str) -> Result<&'r PackDef, SchemaRejection> {
     let packs = &registry.catalog().packs;
     packs.iter().find(|pack| pack.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
         let hint = did_you_mean(name, packs.iter().map(|pack| pack.name.as_str()));
-        SchemaRefusal::Unknown(format!("there is no pack {name}{hint}"))
+        SchemaRejection::Unknown(format!("there is no pack {name}{hint}"))
     })
 }
 
@@ -77,7 +77,7 @@ pub(crate) async fn version(
     service: &RulesService,
     pack: &PackDef,
     ruleset: Ruleset,
-) -> Result<PackDef, SchemaRefusal> {
+) -> Result<PackDef, SchemaRejection> {
     if let Some(found) = shadow::pack_of(pack).filter(|found| rules::ruleset(found) == ruleset) {
         return Ok(found);
     }
@@ -88,7 +88,7 @@ pub(crate) async fn version(
             return Ok(found);
         }
     }
-    Err(SchemaRefusal::Unknown(format!("the files of ruleset {ruleset} of {} are not kept", pack.name)))
+    Err(SchemaRejection::Unknown(format!("the files of ruleset {ruleset} of {} are not kept", pack.name)))
 }
 
 /// Of a pack that is in force. Its policies know it, and to hash a thousand rules takes milliseconds.
@@ -101,7 +101,7 @@ pub(crate) fn ruleset_in_force(registry: &Registry, pack: &PackDef) -> Ruleset {
 }
 
 /// Hashes a new pack where no call waits for that.
-async fn with_ruleset(pack: PackDef) -> Result<(Ruleset, PackDef), SchemaRefusal> {
+async fn with_ruleset(pack: PackDef) -> Result<(Ruleset, PackDef), SchemaRejection> {
     beside(move || (rules::ruleset(&pack), pack)).await
 }
 
@@ -109,19 +109,19 @@ fn ruleset_of(registry: &Registry, pack: &str) -> String {
     in_force(registry, pack).map_or("none".to_string(), |known| ruleset_in_force(registry, known).to_string())
 }
 
-impl Order {
-    fn check(&self, registry: &Registry, pack: &str) -> Result<(), SchemaRefusal> {
+impl DeployRequest {
+    fn check(&self, registry: &Registry, pack: &str) -> Result<(), SchemaRejection> {
         self.caller.iter().try_for_each(Caller::check_revoked)?;
         let now = ruleset_of(registry, pack);
         match self.only_over.clone().filter(|expected| *expected != now) {
-            Some(expected) => Err(SchemaRefusal::RulesetChanged { pack: pack.to_string(), now, expected }),
+            Some(expected) => Err(SchemaRejection::RulesetChanged { pack: pack.to_string(), now, expected }),
             None => Ok(()),
         }
     }
 
     /// A pack's DDL could unmask any table, or give its author a topic for any procedure, so it takes what
     /// all DDL takes.
-    fn check_schema(&self, before: &Catalog, after: &Catalog, pack: &str) -> Result<(), SchemaRefusal> {
+    fn check_schema(&self, before: &Catalog, after: &Catalog, pack: &str) -> Result<(), SchemaRejection> {
         let Catalog { tables, topics, procedures, query_views, tasks, roles, packs: _ } = before;
         let is_same = (tables, topics, procedures) == (&after.tables, &after.topics, &after.procedures)
             && (query_views, tasks, roles) == (&after.query_views, &after.tasks, &after.roles);
@@ -142,7 +142,7 @@ impl Order {
         &mut self,
         service: &RulesService,
         pack: &str,
-    ) -> Result<Vec<Deployment>, SchemaRefusal> {
+    ) -> Result<Vec<Deployment>, SchemaRejection> {
         self.only_over.get_or_insert_with(|| ruleset_of(&service.router.registry(), pack));
         Ok(own::call(&service.router, Some(0), DeploymentsRead { pack: pack.to_string() }).await?)
     }
@@ -152,7 +152,7 @@ impl Order {
         self,
         service: &RulesService,
         pack: PackDef,
-    ) -> Result<Receipt, SchemaRefusal> {
+    ) -> Result<Receipt, SchemaRejection> {
         service.change_control.admit_new_text()?;
         self.put_in_force(service, pack, ByRule::new()).await
     }
@@ -163,17 +163,17 @@ impl Order {
         service: &RulesService,
         pack: &str,
         to: Option<Ruleset>,
-    ) -> Result<Receipt, SchemaRefusal> {
+    ) -> Result<Receipt, SchemaRejection> {
         let history = self.history(service, pack).await?;
         let before = deployments::ruleset_before(&history);
         let to = to
             .or(before)
-            .ok_or_else(|| SchemaRefusal::Unknown(format!("{pack} has no earlier rules to go back to")))?;
+            .ok_or_else(|| SchemaRejection::Unknown(format!("{pack} has no earlier rules to go back to")))?;
         let kept = own::call(&service.router, Some(0), RulesetFind { pack: pack.to_string(), ruleset: to.0 })
             .await?;
         let former = kept.and_then(|kept| kept.pack(pack));
         let former = former
-            .ok_or_else(|| SchemaRefusal::Unknown(format!("ruleset {to} of {pack} was never in force")))?;
+            .ok_or_else(|| SchemaRejection::Unknown(format!("ruleset {to} of {pack} was never in force")))?;
         self.terms.is_rollback = true;
         // A rule that was demoted then does not come back unnoticed.
         self.put_in_force(service, former, deployments::last_guards(&history, to)).await
@@ -185,7 +185,7 @@ impl Order {
         service: &RulesService,
         pack: PackDef,
         mut guards: ByRule<Guard>,
-    ) -> Result<Receipt, SchemaRefusal> {
+    ) -> Result<Receipt, SchemaRejection> {
         let ((ruleset, pack), is_rollback) = (with_ruleset(pack).await?, self.terms.is_rollback);
         let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
         let mut overwritten = None;
@@ -212,7 +212,7 @@ impl Order {
                 && let Some(column) =
                     change_warnings::tokens_lacking_in(registry.policies(), &policies).first()
             {
-                return Err(SchemaRefusal::User(format!(
+                return Err(SchemaRejection::User(format!(
                     "those rules would keep {column} in clear, which is a token now. Deploy them with that token"
                 )));
             }
@@ -222,7 +222,7 @@ impl Order {
             warnings.extend(has_older_files.then(|| NEWER_FILES.to_string()));
             if !other_keys.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens()) {
                 // After a failover every card would be a new one, and none would be on a list.
-                return Err(SchemaRefusal::User(format!(
+                return Err(SchemaRejection::User(format!(
                     "the pack keeps tokens, and these nodes do not have the leader's token_key_file: {}. \
                      Give all nodes the same key first",
                     other_keys.join(", ")
@@ -258,7 +258,7 @@ impl Order {
         &mut self,
         service: &RulesService,
         pack: &PackDef,
-    ) -> Result<Option<String>, SchemaRefusal> {
+    ) -> Result<Option<String>, SchemaRejection> {
         let Some(copy) = self.working_copy.take() else { return Ok(None) };
         let history = self.history(service, &pack.name).await?;
         let registry = service.router.registry();
@@ -269,7 +269,7 @@ impl Order {
     }
 
     /// Validates a pack and stores it for a second person to approve.
-    async fn propose(self, service: &RulesService, pack: PackDef) -> Result<(), SchemaRefusal> {
+    async fn propose(self, service: &RulesService, pack: PackDef) -> Result<(), SchemaRejection> {
         let registry = service.router.registry();
         let validate = move || {
             self.check(&registry, &pack.name)?;
@@ -278,7 +278,7 @@ impl Order {
             change_by(&registry, &pack, 0)?;
             let proposer = serde_json::json!(self.caller.as_ref().and_then(Caller::identity));
             let line = self.line(&pack, DeploymentKind::Proposal);
-            Ok::<_, SchemaRefusal>(Propose::new(line, &self.terms, &pack, proposer))
+            Ok::<_, SchemaRejection>(Propose::new(line, &self.terms, &pack, proposer))
         };
         let proposal = beside(validate).await??;
         Ok(own::call(&service.router, Some(0), proposal).await?)
@@ -316,9 +316,9 @@ impl Order {
         &mut self,
         service: &RulesService,
         pack: &PackDef,
-    ) -> Result<Approval, SchemaRefusal> {
+    ) -> Result<Approval, SchemaRejection> {
         let refusal = || {
-            SchemaRefusal::User(
+            SchemaRejection::User(
                 "this server wants four eyes on a change of rules: name its author".to_string(),
             )
         };
@@ -347,7 +347,7 @@ impl Order {
         self,
         service: &RulesService,
         candidate: PackDef,
-    ) -> Result<Receipt, SchemaRefusal> {
+    ) -> Result<Receipt, SchemaRejection> {
         if !candidate.files.is_empty() {
             service.change_control.admit_new_text()?;
         }
@@ -358,7 +358,7 @@ impl Order {
             let line = match shadow::pack_of(pack) {
                 _ if !candidate.files.is_empty() => self.line(&candidate, DeploymentKind::Shadow),
                 Some(former) => self.line(&former, DeploymentKind::EndOfShadow),
-                None => return Err(SchemaRefusal::Unknown(format!("{} has no shadow", pack.name))),
+                None => return Err(SchemaRejection::Unknown(format!("{} has no shadow", pack.name))),
             };
             let mut change = SchemaChange::by_shadow(registry, pack, &candidate.files, now_us)?;
             change.describe(&line);
@@ -376,9 +376,9 @@ pub(super) async fn demote(
     service: &RulesService,
     policy: &Policy,
     Breach { rule, reason }: Breach,
-) -> Result<(), SchemaRefusal> {
+) -> Result<(), SchemaRejection> {
     let order =
-        Order { note: Some(reason), only_over: Some(policy.id.ruleset.to_string()), ..Order::default() };
+        DeployRequest { note: Some(reason), only_over: Some(policy.id.ruleset.to_string()), ..DeployRequest::default() };
     let (pack, policy) = (policy.id.pack.clone(), policy.id.name.clone());
     let plan = move |registry: &Registry, now_us| {
         order.check(registry, &pack)?;

@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tollgate_engine::failure::FailureKind;
 use tollgate_procedures::rules::{
-    Policy, PolicyName, guards::Watch, schedules::ScheduleRecord, timers::TimerPace,
+    Policy, PolicyName, guards::GuardMonitor, schedules::ScheduleRecord, timers::TimerPace,
 };
 
 /// Timers that become due within this time share a transaction.
@@ -94,11 +94,11 @@ async fn fire_timers(service: &RulesService) {
 }
 
 async fn watch_guards(service: &RulesService) {
-    let mut watches: FxHashMap<String, Watch> = FxHashMap::default();
+    let mut watches: FxHashMap<String, GuardMonitor> = FxHashMap::default();
     loop {
         for policy in policies_with(service, |policy| policy.logic.is_guarded(clock::wall_us())).await {
             let watch =
-                watches.entry(policy.id.full_name.clone()).or_insert_with(|| Watch::new(policy.clone()));
+                watches.entry(policy.id.full_name.clone()).or_insert_with(|| GuardMonitor::new(policy.clone()));
             watch.follow(policy.clone());
             if let Some(breach) = watch.look(clock::wall_us()) {
                 tracing::warn!(pack = policy.id.pack, "a guard demotes a rule: {}", breach.reason);

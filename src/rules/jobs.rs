@@ -26,15 +26,15 @@ use std::{
 use tokio::sync::{mpsc, oneshot};
 use tollgate_procedures::{
     Abort, Registry,
-    own_call::OwnCall,
+    own_call::SystemCall,
     rules::{
         PolicyName,
-        analysis::{Past, Period, Progress, backtest::Backtest, report},
+        analysis::{HistorySnapshot, Period, Progress, backtest::Backtest, report},
         schedules::{self, ScheduleStep},
     },
     schema_change::SchemaChange,
 };
-use tollgate_schema::{catalog::PackDef, store::Frozen};
+use tollgate_schema::{catalog::PackDef, store::ReadSnapshot};
 
 const TELL_EVERY: Duration = Duration::from_millis(250);
 
@@ -42,7 +42,7 @@ const TELL_EVERY: Duration = Duration::from_millis(250);
 const STEP: usize = 128;
 
 /// What a job tells.
-pub(crate) enum News {
+pub(crate) enum JobEvent {
     Progress { what: &'static str, done: u64, of: Option<u64> },
     End(Result<Json>),
 }
@@ -52,7 +52,7 @@ pub(crate) struct Job {
     /// The user who started the job. Revoking their permissions stops it.
     caller: Option<Caller>,
     runtime: tokio::runtime::Handle,
-    news: mpsc::Sender<News>,
+    news: mpsc::Sender<JobEvent>,
     throttle: Throttle,
     what: &'static str,
     done: u64,
@@ -93,7 +93,7 @@ impl Job {
         service: &Arc<RulesService>,
         caller: Option<Caller>,
         work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
-    ) -> std::io::Result<mpsc::Receiver<News>> {
+    ) -> std::io::Result<mpsc::Receiver<JobEvent>> {
         let (service, runtime, (news, receiver)) =
             (service.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
@@ -114,7 +114,7 @@ impl Job {
             };
             let result = work(&mut job);
             // Whoever asked may have gone.
-            let _ = job.news.blocking_send(News::End(result));
+            let _ = job.news.blocking_send(JobEvent::End(result));
         })?;
         Ok(receiver)
     }
@@ -127,8 +127,8 @@ impl Job {
         let mut news = Job::start(service, None, work)?;
         loop {
             match news.recv().await {
-                Some(News::Progress { .. }) => {}
-                Some(News::End(result)) => return result,
+                Some(JobEvent::Progress { .. }) => {}
+                Some(JobEvent::End(result)) => return result,
                 None => bail!("the job has failed; the log says where"),
             }
         }
@@ -149,13 +149,13 @@ impl Job {
             return Err(Abort::user("nobody waits for it any more"));
         }
         // Who reads slowly only misses some progress.
-        let _ = self.news.try_send(News::Progress { what: self.what, done: self.done, of: self.of });
+        let _ = self.news.try_send(JobEvent::Progress { what: self.what, done: self.done, of: self.of });
         Ok(())
     }
 
     /// All partitions at one moment, and the rules of that moment.
-    fn freeze(&self) -> Result<(Vec<Frozen>, Arc<Registry>)> {
-        let views: Vec<Frozen> =
+    fn freeze(&self) -> Result<(Vec<ReadSnapshot>, Arc<Registry>)> {
+        let views: Vec<ReadSnapshot> =
             self.service.executors.freeze_all(FREEZE_MAX)?.into_iter().map(|view| view.rows).collect();
         let registry = self.service.router.registry();
         ensure!(
@@ -166,7 +166,7 @@ impl Job {
     }
 
     /// The call is made from the net thread: this one must not hold an executor at its low priority.
-    fn call<C: OwnCall<Answer: Send> + Send>(&self, call: C) -> Result<C::Answer> {
+    fn call<C: SystemCall<Answer: Send> + Send>(&self, call: C) -> Result<C::Answer> {
         self.check_revoked()?;
         let (router, (reply, answer)) = (self.service.router.clone(), oneshot::channel());
         self.runtime.spawn(async move { drop(reply.send(own::call(&router, None, call).await)) });
@@ -181,12 +181,12 @@ impl Job {
             .transpose()?;
         let (pack, candidate) = (&candidate.name, change.as_ref().map(|(change, _)| change.after()));
         Ok(Backtest { pack, in_force: registry.policies(), candidate, reinstates, period }
-            .run(&Past::new(&views), self)?)
+            .run(&HistorySnapshot::new(&views), self)?)
     }
 
     pub(crate) fn report(&mut self, pack: &str, period: &Period) -> Result<Json> {
         let (views, registry) = self.freeze()?;
-        Ok(report::run(&Past::new(&views), registry.policies(), pack, period, self)?)
+        Ok(report::run(&HistorySnapshot::new(&views), registry.policies(), pack, period, self)?)
     }
 
     /// `is_due`: the clock has begun the run, and not a person.

@@ -1,6 +1,6 @@
 //! A registry that is somewhere else, asked over HTTP. What is learned is remembered by whoever asked.
 
-use super::{Answer, Request, SchemasError, core::CONTENT_TYPE};
+use super::{RegistryResponse, Request, SchemasError, core::CONTENT_TYPE};
 use crate::{
     config::schema_registry::SchemaRegistryConfig,
     outgoing::{self, Client, Url},
@@ -33,7 +33,7 @@ impl External {
         &self.url
     }
 
-    pub(super) async fn answer(&self, request: Request) -> Result<Answer, SchemasError> {
+    pub(super) async fn answer(&self, request: Request) -> Result<RegistryResponse, SchemasError> {
         let url = self.location.join(&request.path, &request.query);
         let mut request = outgoing::Request::new(&request.method, url)
             .header("accept", CONTENT_TYPE)
@@ -43,7 +43,7 @@ impl External {
             request = request.header("authorization", authorization);
         }
         match self.client.send(request).await {
-            Ok(response) => Ok(Answer { status: response.status, body: response.body.to_vec() }),
+            Ok(response) => Ok(RegistryResponse { status: response.status, body: response.body.to_vec() }),
             Err(error) => Err(SchemasError::External { url: self.url.clone(), reason: error.to_string() }),
         }
     }
@@ -60,7 +60,7 @@ mod tests {
     const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}";
 
     /// What became of a request that is answered so, what was asked, and where.
-    fn asked(keys: &str, answer: &[u8]) -> (Result<Answer, SchemasError>, String, String) {
+    fn asked(keys: &str, answer: &[u8]) -> (Result<RegistryResponse, SchemasError>, String, String) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn what_is_asked_and_answered() {
         let (answer, asked, _) = asked("user = 'u'\npassword = 'p'", OK);
-        assert_eq!(answer, Ok(Answer { status: 200, body: b"{}".to_vec() }));
+        assert_eq!(answer, Ok(RegistryResponse { status: 200, body: b"{}".to_vec() }));
         assert!(asked.starts_with("POST /base/subjects/a%2Fb?x=1 HTTP/1.1\r\n"), "{asked}");
         assert!(asked.contains("authorization: Basic dTpw\r\n"), "{asked}");
     }

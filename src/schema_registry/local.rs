@@ -1,13 +1,13 @@
 //! The registry that this node keeps: each change is a row in partition 0 before it is answered.
 
 use super::{
-    Answer, Request, SchemasError,
+    RegistryResponse, Request, SchemasError,
     core::{Change, Registry},
 };
 use crate::{
     calls::{
         CallError, own,
-        router::{CallRouter, Refusal},
+        router::{CallRouter, AdmissionError},
     },
     offload,
 };
@@ -37,7 +37,7 @@ impl LocalRegistry {
         *self.known.write() = None;
     }
 
-    pub(super) async fn answer(&self, request: Request) -> Result<Answer, SchemasError> {
+    pub(super) async fn answer(&self, request: Request) -> Result<RegistryResponse, SchemasError> {
         let _alone = match request.method.as_str() {
             "GET" => None,
             _ => Some(self.changing.lock().await),
@@ -47,7 +47,7 @@ impl LocalRegistry {
             let number = registry.changes() as i64;
             let Request { method, path, query, body } = &request;
             let decided = offload::run(async move { registry.decide(method, path, query, body) }).await;
-            let answer = Answer { status: decided.status, body: decided.body.into_bytes() };
+            let answer = RegistryResponse { status: decided.status, body: decided.body.into_bytes() };
             let Some(change) = decided.change else { return Ok(answer) };
             let call = SchemaKeep { number, change: change.to_bytes().into() };
             match own::call(&self.router, Some(0), call).await {
@@ -63,7 +63,7 @@ impl LocalRegistry {
                 Err(error) => return Err(error.into()),
             }
         }
-        Err(CallError::from(Refusal::Busy).into())
+        Err(CallError::from(AdmissionError::Busy).into())
     }
 
     async fn known(&self) -> Result<Arc<Registry>, SchemasError> {

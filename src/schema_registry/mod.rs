@@ -37,7 +37,7 @@ pub(crate) struct Request {
 
 /// A status of HTTP, and JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct RegistryResponse {
     pub(crate) status: u16,
     pub(crate) body: Vec<u8>,
 }
@@ -82,7 +82,7 @@ impl Schemas {
     }
 
     /// The registry's answer. What it changes is kept before.
-    pub(crate) async fn answer(&self, request: Request) -> Result<Answer, SchemasError> {
+    pub(crate) async fn answer(&self, request: Request) -> Result<RegistryResponse, SchemasError> {
         match &self.0 {
             Source::LocalRegistry(kept) => kept.answer(request).await,
             Source::External(external) => external.answer(request).await,
@@ -142,7 +142,7 @@ impl Schemas {
     }
 }
 
-impl Answer {
+impl RegistryResponse {
     fn read<'a, T: Deserialize<'a>>(&'a self) -> Result<T, SchemasError> {
         let status = self.status;
         serde_json::from_slice(&self.body)

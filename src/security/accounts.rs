@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use tollgate_procedures::{
     builtin::accounts::AccountEntry,
-    rights::{Grant, Permission, Rights},
+    rights::{Grant, Permission, Privileges},
 };
 use tollgate_schema::{catalog::RoleDef, nearest::did_you_mean};
 
@@ -102,7 +102,7 @@ pub(crate) enum Change {
 
 /// Why a change is not made.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub(crate) enum AccountsRefusal {
+pub(crate) enum AccountsError {
     /// The field, and what is wrong with it.
     #[error("{1}")]
     Invalid(&'static str, String),
@@ -128,7 +128,7 @@ pub(crate) struct Accounts {
     pub(crate) edition: i64,
 }
 
-pub(crate) fn check_name(name: &str) -> Result<(), AccountsRefusal> {
+pub(crate) fn check_name(name: &str) -> Result<(), AccountsError> {
     let most = limits::ACCOUNT_NAME_BYTES_MAX;
     // A colon ends the name in HTTP's Basic.
     let is_plain = name.chars().all(|letter| letter.is_alphanumeric() || "-_.@+".contains(letter));
@@ -137,23 +137,23 @@ pub(crate) fn check_name(name: &str) -> Result<(), AccountsRefusal> {
     }
     let reason =
         format!("a name begins with a letter or a digit, and has up to {most} of these and of - _ . @ +");
-    Err(AccountsRefusal::Invalid("name", reason))
+    Err(AccountsError::Invalid("name", reason))
 }
 
-pub(crate) fn check_password(password: &str) -> Result<(), AccountsRefusal> {
+pub(crate) fn check_password(password: &str) -> Result<(), AccountsError> {
     let (fewest, most) = (limits::PASSWORD_CHARS_MIN, limits::PASSWORD_BYTES_MAX);
     if password.chars().count() >= fewest && password.len() <= most && !password.contains(char::is_control) {
         return Ok(());
     }
     let reason = format!("a password has at least {fewest} characters, at most {most} bytes, and one line");
-    Err(AccountsRefusal::Invalid("password", reason))
+    Err(AccountsError::Invalid("password", reason))
 }
 
-fn check_count(field: &'static str, count: usize) -> Result<(), AccountsRefusal> {
+fn check_count(field: &'static str, count: usize) -> Result<(), AccountsError> {
     let most = limits::GRANTS_MAX;
     (count <= most)
         .then_some(())
-        .ok_or_else(|| AccountsRefusal::Invalid(field, format!("{most} {field} are the most")))
+        .ok_or_else(|| AccountsError::Invalid(field, format!("{most} {field} are the most")))
 }
 
 impl Accounts {
@@ -280,7 +280,7 @@ impl Accounts {
 
     /// `None`: he may not come in, or no longer. Single sign-on never leads to a user who has a password: at
     /// the provider somebody else may be called `admin`.
-    pub(super) fn rights_of(&self, identity: &Identity) -> Option<Rights> {
+    pub(super) fn rights_of(&self, identity: &Identity) -> Option<Privileges> {
         let user = self.users.get(&identity.name);
         if identity.user_id.is_some() && identity.user_id != user.map(|user| user.id) {
             return None;
@@ -293,7 +293,7 @@ impl Accounts {
             _ => return None,
         };
         let grants: Vec<Grant> = roles.iter().filter_map(|role| self.grants_of(role)).flatten().collect();
-        Some(Rights::new(roles, grants))
+        Some(Privileges::new(roles, grants))
     }
 
     /// A role of the schema does not count: DROP ROLE asks nobody here.
@@ -310,7 +310,7 @@ impl Accounts {
         change: Change,
         is_open: bool,
         now_us: i64,
-    ) -> Result<Accounts, AccountsRefusal> {
+    ) -> Result<Accounts, AccountsError> {
         let mut next = self.clone();
         next.sessions.retain(|_, session| !session.is_over(now_us));
         match change {
@@ -327,7 +327,7 @@ impl Accounts {
             Change::EndSession(key) => drop(next.sessions.remove(&key)),
             Change::AddLoginAddresses(logins) => next.add_login_addresses(logins, now_us),
         }
-        let conflict = |text: &str| Err(AccountsRefusal::Conflict(text.to_string()));
+        let conflict = |text: &str| Err(AccountsError::Conflict(text.to_string()));
         let count = |accounts: &Accounts| accounts.users.len() + accounts.roles.len();
         if count(&next) > count(self).max(limits::ACCOUNTS_MAX) {
             conflict(&format!("there are {} users and roles: remove some", limits::ACCOUNTS_MAX))
@@ -347,9 +347,9 @@ impl Accounts {
     }
 
     /// A user whom a change may touch, if there is one of that name.
-    fn row_of(&self, name: &str) -> Result<Option<&User>, AccountsRefusal> {
+    fn row_of(&self, name: &str) -> Result<Option<&User>, AccountsError> {
         match self.users.get(name) {
-            Some(user) if user.is_configured => Err(AccountsRefusal::Conflict(format!(
+            Some(user) if user.is_configured => Err(AccountsError::Conflict(format!(
                 "{name} is one of [[users]] in the configuration: change it there, on every node"
             ))),
             user => Ok(user.map(|user| &**user)),
@@ -363,7 +363,7 @@ impl Accounts {
         roles: Option<Vec<String>>,
         disabled: Option<bool>,
         now_us: i64,
-    ) -> Result<(), AccountsRefusal> {
+    ) -> Result<(), AccountsError> {
         check_name(&name)?;
         // Every change increases the version, so no earlier user had this ID.
         let user = self.row_of(&name)?.cloned().unwrap_or(User { id: self.version + 1, ..User::default() });
@@ -373,7 +373,7 @@ impl Accounts {
         check_count("roles", roles.len())?;
         if let Some(role) = roles.iter().find(|role| self.grants_of(role).is_none()) {
             let known = self.role_names().take(30).collect::<Vec<_>>().join(", ");
-            return Err(AccountsRefusal::Invalid(
+            return Err(AccountsError::Invalid(
                 "roles",
                 format!("there is no role {role:.80}; there are {known}"),
             ));
@@ -397,10 +397,10 @@ impl Accounts {
         Ok(())
     }
 
-    fn remove_user(&mut self, name: &str) -> Result<(), AccountsRefusal> {
+    fn remove_user(&mut self, name: &str) -> Result<(), AccountsError> {
         if self.row_of(name)?.is_none() {
             let hint = did_you_mean(name, self.users.keys().map(String::as_str));
-            return Err(AccountsRefusal::Unknown(format!("there is no user {name:.80}{hint}")));
+            return Err(AccountsError::Unknown(format!("there is no user {name:.80}{hint}")));
         }
         self.users.remove(name);
         self.login_addresses.remove(name);
@@ -408,7 +408,7 @@ impl Accounts {
         Ok(())
     }
 
-    fn put_role(&mut self, name: String, mut grants: Vec<Grant>) -> Result<(), AccountsRefusal> {
+    fn put_role(&mut self, name: String, mut grants: Vec<Grant>) -> Result<(), AccountsError> {
         check_name(&name)?;
         // `ALLOW` in the DDL knows no case, so two roles must differ in more.
         let namesake = self.role_names().find(|known| known.eq_ignore_ascii_case(&name));
@@ -418,7 +418,7 @@ impl Accounts {
                 None if self.roles.contains_key(known) => "there already",
                 None => "built in",
             };
-            return Err(AccountsRefusal::Conflict(format!(
+            return Err(AccountsError::Conflict(format!(
                 "the role {known} is {kind}: choose another name"
             )));
         }
@@ -429,19 +429,19 @@ impl Accounts {
         Ok(())
     }
 
-    fn remove_role(&mut self, name: &str) -> Result<(), AccountsRefusal> {
+    fn remove_role(&mut self, name: &str) -> Result<(), AccountsError> {
         if self.roles.remove(name).is_none() {
             return Err(match self.grants_of(name) {
-                Some(_) if self.declared_role(name).is_some() => AccountsRefusal::Conflict(format!(
+                Some(_) if self.declared_role(name).is_some() => AccountsError::Conflict(format!(
                     "the role {name} is the schema's: DROP ROLE removes it"
                 )),
-                Some(_) => AccountsRefusal::Conflict(format!("the role {name} is built in")),
-                None => AccountsRefusal::Unknown(format!("there is no role {name:.80}")),
+                Some(_) => AccountsError::Conflict(format!("the role {name} is built in")),
+                None => AccountsError::Unknown(format!("there is no role {name:.80}")),
             });
         }
         match self.users.iter().find(|(_, user)| user.roles.iter().any(|role| role == name)) {
             Some((user, _)) => {
-                Err(AccountsRefusal::Conflict(format!("{user} has the role {name}: take it away first")))
+                Err(AccountsError::Conflict(format!("{user} has the role {name}: take it away first")))
             }
             None => Ok(()),
         }
@@ -486,7 +486,7 @@ mod tests {
         )
     }
 
-    fn made(changes: impl IntoIterator<Item = Change>) -> Result<Accounts, AccountsRefusal> {
+    fn made(changes: impl IntoIterator<Item = Change>) -> Result<Accounts, AccountsError> {
         changes
             .into_iter()
             .try_fold(Accounts::default(), |now, change| now.with(change, now.users.is_empty(), 0))

@@ -10,7 +10,7 @@ use std::{
     net::IpAddr,
 };
 
-pub(super) struct Attempts {
+pub(super) struct LoginAttempts {
     failures_max: u32,
     lockout_us: i64,
     by_name: BTreeMap<String, Counts>,
@@ -63,9 +63,9 @@ pub(super) enum Verdict {
     LockedOut(i64),
 }
 
-impl Attempts {
-    pub(super) fn new(failures_max: u32, lockout_us: i64) -> Attempts {
-        Attempts { failures_max, lockout_us, by_name: BTreeMap::new() }
+impl LoginAttempts {
+    pub(super) fn new(failures_max: u32, lockout_us: i64) -> LoginAttempts {
+        LoginAttempts { failures_max, lockout_us, by_name: BTreeMap::new() }
     }
 
     /// Asks whether the password is right, unless the user is locked out, and counts the answer.
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn guessing_locks_out_strangers_and_not_the_user_s_own_machine() {
-        let mut attempts = Attempts::new(3, 100);
+        let mut attempts = LoginAttempts::new(3, 100);
         assert_eq!(attempts.judge(ann(1, 0), || true), Right);
         for host in 2..5 {
             assert_eq!(attempts.judge(ann(host, 10), || false), Wrong);
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_right_password_or_a_change_of_the_user_ends_the_count() {
-        let mut attempts = Attempts::new(2, 100);
+        let mut attempts = LoginAttempts::new(2, 100);
         let verdicts =
             [true, false, true, false, false, true].map(|is_right| attempts.judge(ann(1, 0), || is_right));
         assert_eq!(verdicts, [Right, Wrong, Right, Wrong, Wrong, LockedOut(100)]);
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_names_is_bounded_and_ends_no_lockout() {
-        let mut attempts = Attempts::new(1, 100);
+        let mut attempts = LoginAttempts::new(1, 100);
         attempts.judge(ann(1, 0), || false);
         for number in 0..2 * limits::LOGIN_NAMES_MAX {
             attempts.judge(Attempt { name: &number.to_string(), changed_us: None, ..ann(1, 0) }, || false);

@@ -4,7 +4,7 @@
 
 use super::{Security, accounts::Change, backlog::Backlog, login::PASSWORD_LOGIN, subject};
 use crate::{
-    calls::own::Calls,
+    calls::own::SystemCalls,
     os::clock,
     peers::{
         cluster::{Cluster, Route},
@@ -187,7 +187,7 @@ async fn append(security: &Security, events: Vec<AuditEvent>) -> Result<()> {
     {
         tracing::debug!(%error, "cannot store login addresses; a later login will retry");
     }
-    Ok(Calls::in_need(&security.router).run_with(Some(0), AuditAppend { events }).await?)
+    Ok(SystemCalls::in_need(&security.router).run_with(Some(0), AuditAppend { events }).await?)
 }
 
 /// Returns the user and the client address if the event is a successful password login.

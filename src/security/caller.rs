@@ -7,7 +7,7 @@ use super::{
     audit::{Kind, Origin},
     subject,
 };
-use crate::{calls::schema_change::SchemaRefusal, ports::client::Voucher};
+use crate::{calls::schema_change::SchemaRejection, ports::client::ClientIdentity};
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 use std::{
@@ -20,7 +20,7 @@ use tollgate_procedures::{
     Registry,
     builtin::audit::AuditEvent,
     registry::ProcedureId,
-    rights::{Permission, Rights},
+    rights::{Permission, Privileges},
     rules::{Policy, masking},
 };
 use tollgate_schema::{
@@ -32,11 +32,11 @@ use tollgate_schema::{
 /// Why somebody may not do something, and what he would need.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Denial(String);
+pub(crate) struct PermissionDenied(String);
 
-impl From<Denial> for SchemaRefusal {
-    fn from(denial: Denial) -> SchemaRefusal {
-        SchemaRefusal::Forbidden(denial.0)
+impl From<PermissionDenied> for SchemaRejection {
+    fn from(denial: PermissionDenied) -> SchemaRejection {
+        SchemaRejection::Forbidden(denial.0)
     }
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Caller {
     /// `None`: nobody has logged in, who may do everything on an open node and nothing on another.
     pub(super) identity: Option<Arc<Identity>>,
     pub(crate) origin: Origin,
-    pub(super) rights: Arc<Rights>,
+    pub(super) rights: Arc<Privileges>,
     /// Of the accounts that the rights are from.
     pub(super) edition: i64,
 }
@@ -127,12 +127,12 @@ impl Caller {
     }
 
     /// Returns the client identity that a follower sends along with forwarded requests.
-    pub(crate) fn voucher(&self, address: SocketAddr) -> Voucher {
+    pub(crate) fn voucher(&self, address: SocketAddr) -> ClientIdentity {
         let user_id = self.identity().and_then(|identity| identity.user_id);
-        Voucher { address, user: self.name().map(str::to_string), user_id }
+        ClientIdentity { address, user: self.name().map(str::to_string), user_id }
     }
 
-    pub(crate) fn rights(&self) -> &Rights {
+    pub(crate) fn rights(&self) -> &Privileges {
         &self.rights
     }
 
@@ -163,14 +163,14 @@ impl Caller {
 
     /// Fails if [`Caller::is_revoked`]. Any request that can wait or run for long calls this before it
     /// writes and before it returns data.
-    pub(crate) fn check_revoked(&self) -> Result<(), Denial> {
+    pub(crate) fn check_revoked(&self) -> Result<(), PermissionDenied> {
         if !self.is_revoked() {
             return Ok(());
         }
         self.security.denials.fetch_add(1, Ordering::Relaxed);
         self.note(Kind::Refusal, "continue a request after a revocation");
         let user = self.name().unwrap_or("anonymous clients");
-        Err(Denial(format!(
+        Err(PermissionDenied(format!(
             "permissions of {user} were revoked while the request was in flight; send it again if it is still allowed"
         )))
     }
@@ -238,24 +238,24 @@ impl Caller {
 
     /// Records a refusal. `action` follows "may not"; `need` follows "that takes".
     #[cold]
-    pub(crate) fn deny(&self, action: impl Display, need: impl Display) -> Denial {
+    pub(crate) fn deny(&self, action: impl Display, need: impl Display) -> PermissionDenied {
         self.security.denials.fetch_add(1, Ordering::Relaxed);
         self.note(Kind::Refusal, &action);
-        Denial(match self.name() {
+        PermissionDenied(match self.name() {
             Some(user) if !self.is_admitted() => format!("user {user} is disabled or removed"),
             Some(user) => format!("user {user} may not {action}: that takes {need} (docs/SECURITY.md)"),
             None => format!("this node has users by now: connect again and log in, to {action}"),
         })
     }
 
-    pub(crate) fn require(&self, permission: Permission, action: impl Display) -> Result<(), Denial> {
+    pub(crate) fn require(&self, permission: Permission, action: impl Display) -> Result<(), PermissionDenied> {
         match self.rights.has(permission) {
             true => Ok(()),
             false => Err(self.deny(action, format_args!("a role with {permission}"))),
         }
     }
 
-    pub(crate) fn check_call(&self, registry: &Registry, id: ProcedureId) -> Result<(), Denial> {
+    pub(crate) fn check_call(&self, registry: &Registry, id: ProcedureId) -> Result<(), PermissionDenied> {
         if self.security.is_open() {
             return Ok(());
         }
@@ -286,7 +286,7 @@ impl Caller {
     }
 
     /// Of a stream or a topic.
-    pub(crate) fn deny_reading(&self, name: &str) -> Denial {
+    pub(crate) fn deny_reading(&self, name: &str) -> PermissionDenied {
         let need = format_args!("a role with read:{name:.80}, or with STREAMREAD if its topic has no ALLOW");
         self.deny(format_args!("read {name:.80}"), need)
     }

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     limits,
     os::clock,
-    ports::client::{SIMULATORS, Voucher},
+    ports::client::{SIMULATORS, ClientIdentity},
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use std::{
@@ -31,7 +31,7 @@ pub(super) const PASSWORD_LOGIN: &str = "password";
 
 /// What shows that a client has a user's password.
 #[derive(Clone, Copy)]
-pub(crate) enum Proof {
+pub(crate) enum PasswordProof {
     Password(PasswordHash),
     /// An exchange over the keys of [`Security::scram_keys`] has ended so.
     Scram {
@@ -41,7 +41,7 @@ pub(crate) enum Proof {
 
 /// Why somebody does not come in, as far as he is told.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum LoginRefusal {
+pub(crate) enum LoginError {
     #[error("the user or the password is wrong")]
     Credentials,
     #[error("too many wrong passwords: try again in {} minutes, or have an administrator run `tollgate user unlock`", .0.as_secs().div_ceil(60))]
@@ -50,7 +50,7 @@ pub(crate) enum LoginRefusal {
     Other(String),
 }
 
-impl LoginRefusal {
+impl LoginError {
     /// Whoever tells a refusal waits for this, so that guessing is slow.
     pub(crate) async fn delay() {
         tokio::time::sleep(Duration::from_millis(limits::LOGIN_REFUSAL_MS)).await;
@@ -61,11 +61,11 @@ impl LoginRefusal {
 struct Check<'a> {
     security: &'a Arc<Security>,
     origin: Origin,
-    outcome: Cell<Option<Result<Caller, LoginRefusal>>>,
+    outcome: Cell<Option<Result<Caller, LoginError>>>,
 }
 
 impl Check<'_> {
-    fn admits(&self, name: &str, proof: Proof) -> bool {
+    fn admits(&self, name: &str, proof: PasswordProof) -> bool {
         let outcome = self.security.log_in(name, proof, self.origin);
         let is_admitted = outcome.is_ok();
         self.outcome.set(Some(outcome));
@@ -79,11 +79,11 @@ impl Users for Check<'_> {
     }
 
     fn admits_password(&self, name: &str, password: &str) -> bool {
-        self.admits(name, Proof::Password(PasswordHash::of(password)))
+        self.admits(name, PasswordProof::Password(PasswordHash::of(password)))
     }
 
     fn admits_proof(&self, name: &str, is_right: bool) -> bool {
-        self.admits(name, Proof::Scram { is_right })
+        self.admits(name, PasswordProof::Scram { is_right })
     }
 }
 
@@ -107,12 +107,12 @@ impl Security {
     }
 
     /// Records a refusal. `user` and `reason` must not be a stranger's to choose: he could fill the trail.
-    pub(crate) fn refuse(&self, user: &str, origin: Origin, reason: &str) -> LoginRefusal {
+    pub(crate) fn refuse(&self, user: &str, origin: Origin, reason: &str) -> LoginError {
         if !self.is_open() {
             self.logins_refused.fetch_add(1, Ordering::Relaxed);
             self.audit.note(Kind::LoginRefused, user, Some(origin), reason.to_string());
         }
-        LoginRefusal::Other(reason.to_string())
+        LoginError::Other(reason.to_string())
     }
 
     /// What SCRAM works with for a name, be there a user of that name or not.
@@ -129,7 +129,7 @@ impl Security {
         exchange: &mut Exchange,
         message: &[u8],
         origin: Origin,
-    ) -> (Step, Option<Result<Caller, LoginRefusal>>) {
+    ) -> (Step, Option<Result<Caller, LoginError>>) {
         let check = Check { security: self, origin, outcome: Cell::new(None) };
         (exchange.step(&check, message), check.outcome.take())
     }
@@ -137,15 +137,15 @@ impl Security {
     pub(crate) fn log_in(
         self: &Arc<Self>,
         name: &str,
-        proof: Proof,
+        proof: PasswordProof,
         origin: Origin,
-    ) -> Result<Caller, LoginRefusal> {
+    ) -> Result<Caller, LoginError> {
         let (accounts, now_us) = (self.accounts(), clock::wall_us());
         let user = accounts.users.get(name);
         let is_right = || match (user.and_then(|user| user.verifier.as_ref()), proof) {
             (None, _) => false,
-            (Some(verifier), Proof::Password(hash)) => self.accepts(name, verifier, &hash),
-            (Some(_), Proof::Scram { is_right }) => is_right,
+            (Some(verifier), PasswordProof::Password(hash)) => self.accepts(name, verifier, &hash),
+            (Some(_), PasswordProof::Scram { is_right }) => is_right,
         };
         let name = &name[..name.floor_char_boundary(limits::ACCOUNT_NAME_BYTES_MAX)];
         let attempt = Attempt {
@@ -159,11 +159,11 @@ impl Security {
         let (reason, refusal) = match verdict {
             Verdict::Right => match self.caller(accounts.identity(name, None), origin) {
                 Some(caller) => return Ok(self.admit(caller, PASSWORD_LOGIN)),
-                None => ("the user is disabled", LoginRefusal::Credentials),
+                None => ("the user is disabled", LoginError::Credentials),
             },
-            Verdict::Wrong => ("wrong password", LoginRefusal::Credentials),
+            Verdict::Wrong => ("wrong password", LoginError::Credentials),
             Verdict::LockedOut(end_us) => {
-                ("locked out", LoginRefusal::LockedOut(Duration::from_micros(end_us.abs_diff(now_us))))
+                ("locked out", LoginError::LockedOut(Duration::from_micros(end_us.abs_diff(now_us))))
             }
         };
         // A name that nobody has is often a password in the wrong field.
@@ -204,7 +204,7 @@ impl Security {
 
     /// A demo's simulator, if the voucher is of one. It has a name from its start, so that its connection
     /// outlasts the first password.
-    pub(crate) fn simulator(self: &Arc<Self>, voucher: &Voucher, origin: Origin) -> Option<Caller> {
+    pub(crate) fn simulator(self: &Arc<Self>, voucher: &ClientIdentity, origin: Origin) -> Option<Caller> {
         if !self.config.security.admits_simulators || voucher.user.as_deref() != Some(SIMULATORS) {
             return None;
         }
@@ -218,7 +218,7 @@ impl Security {
         name: &str,
         user_id: Option<UserId>,
         origin: Origin,
-    ) -> Result<Caller, LoginRefusal> {
+    ) -> Result<Caller, LoginError> {
         let current = self.accounts().identity(name, None);
         match self.caller(Identity { user_id: user_id.or(current.user_id), ..current }, origin) {
             Some(caller) => Ok(self.admit(caller, "certificate, or another node's word")),
@@ -233,7 +233,7 @@ impl Security {
         groups: impl Iterator<Item = &'a str>,
         origin: Origin,
         method: &str,
-    ) -> Result<Caller, LoginRefusal> {
+    ) -> Result<Caller, LoginError> {
         check_name(name).map_err(|refusal| self.refuse("", origin, &format!("{method}: {refusal}")))?;
         let config = self.data_config.get();
         let roles = groups.filter_map(|group| config.groups.get(group)).flatten();
@@ -270,7 +270,7 @@ impl Security {
         self: &Arc<Self>,
         cookie: &str,
         origin: Origin,
-    ) -> Result<Caller, LoginRefusal> {
+    ) -> Result<Caller, LoginError> {
         let (key, config) = (session_key(cookie), &self.config.security);
         let begun_us = cookie.split('.').next().and_then(|time| time.parse::<i64>().ok()).unwrap_or(0);
         let deadline_us = clock::wall_us().min(begun_us).saturating_add(SESSION_LAG_MAX_US);

@@ -21,14 +21,14 @@ pub mod token;
 pub mod verifier;
 
 pub(crate) use audit::Origin;
-pub(crate) use caller::{Caller, ChangeRecord, Denial};
-pub(crate) use login::{LoginRefusal, Proof};
+pub(crate) use caller::{Caller, ChangeRecord, PermissionDenied};
+pub(crate) use login::{LoginError, PasswordProof};
 
 use crate::{
     calls::{
         CallError,
-        own::Calls,
-        router::{CallRouter, Refusal},
+        own::SystemCalls,
+        router::{CallRouter, AdmissionError},
     },
     config::{
         Config, UserConfig,
@@ -42,9 +42,9 @@ use crate::{
     peers::cluster::Cluster,
     ports::reach,
 };
-use accounts::{Accounts, AccountsRefusal, Change, Identity, User};
+use accounts::{Accounts, AccountsError, Change, Identity, User};
 use anyhow::{Context, Result, ensure};
-use attempts::Attempts;
+use attempts::LoginAttempts;
 use audit::{Audit, Kind};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use oidc::Provider;
@@ -64,7 +64,7 @@ use tollgate_procedures::{
         audit::AuditEvent,
     },
     registry::ProcedureId,
-    rights::{Permission, Rights},
+    rights::{Permission, Privileges},
 };
 use tollgate_schema::{
     catalog::{Catalog, RoleDef},
@@ -88,11 +88,11 @@ static UNKNOWN_PASSWORD: LazyLock<Verifier> =
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChangeError {
     #[error(transparent)]
-    Refused(#[from] AccountsRefusal),
+    Refused(#[from] AccountsError),
     #[error(transparent)]
     Call(#[from] CallError),
     #[error(transparent)]
-    Revoked(#[from] Denial),
+    Revoked(#[from] PermissionDenied),
 }
 
 #[derive(Clone, Copy, Debug, serde::Serialize)]
@@ -124,15 +124,15 @@ pub(crate) struct Security {
     is_open: AtomicBool,
     /// One change at a time.
     changing: tokio::sync::Mutex<()>,
-    attempts: Mutex<Attempts>,
+    attempts: Mutex<LoginAttempts>,
     /// By user: an HMAC of the password that was last found right, under `secret`. HTTP's clients send theirs
     /// with each request.
     proven: Mutex<BTreeMap<String, Vec<u8>>>,
     /// Only this process knows it.
     secret: String,
     /// What everybody may do on an open node, and on another.
-    everything: Arc<Rights>,
-    nothing: Arc<Rights>,
+    everything: Arc<Privileges>,
+    nothing: Arc<Privileges>,
     logins_refused: AtomicU64,
     denials: AtomicU64,
     pub(crate) audit: Audit,
@@ -148,7 +148,7 @@ pub(crate) fn random_text() -> String {
 pub(crate) async fn new_verifier(password: String) -> Result<Box<Verifier>, ChangeError> {
     accounts::check_password(&password)?;
     let made = tokio::task::spawn_blocking(move || Box::new(Verifier::new(&password, &clock::secret())));
-    Ok(made.await.map_err(|_| CallError::from(Refusal::Stopping))?)
+    Ok(made.await.map_err(|_| CallError::from(AdmissionError::Stopping))?)
 }
 
 impl Security {
@@ -162,7 +162,7 @@ impl Security {
     ) -> Result<Security> {
         let lockout_us = i64::from(config.security.lockout_ms) * 1000;
         let mut security = Security {
-            attempts: Mutex::new(Attempts::new(config.security.login_attempts, lockout_us)),
+            attempts: Mutex::new(LoginAttempts::new(config.security.login_attempts, lockout_us)),
             audit: Audit::new(&config.cluster.name),
             provider: Provider::new(&config.security.oidc).context("[security.oidc]")?,
             config,
@@ -178,7 +178,7 @@ impl Security {
             changing: tokio::sync::Mutex::default(),
             proven: Mutex::default(),
             secret: random_text(),
-            everything: Arc::new(Rights::all()),
+            everything: Arc::new(Privileges::all()),
             nothing: Arc::default(),
             logins_refused: AtomicU64::new(0),
             denials: AtomicU64::new(0),
@@ -217,7 +217,7 @@ impl Security {
         let _turn = self.changing.lock().await;
         let put = vec![AccountEntry { name: CONFIG_ENTRY.to_string(), json }];
         let call = AccountsChange { version: self.accounts().version, put, remove: Vec::new(), event: None };
-        let is_stored = Calls::in_need(&self.router).run_with(Some(0), call).await?;
+        let is_stored = SystemCalls::in_need(&self.router).run_with(Some(0), call).await?;
         self.read_changes().await;
         ensure!(is_stored, "the accounts have changed meanwhile");
         tracing::info!("what the nodes' files agree on is the cluster's configuration now");
@@ -334,7 +334,7 @@ impl Security {
     }
 
     /// With the edition of the accounts that they are from.
-    fn rights_of(&self, identity: Option<&Identity>) -> (i64, Arc<Rights>) {
+    fn rights_of(&self, identity: Option<&Identity>) -> (i64, Arc<Privileges>) {
         let accounts = self.accounts.read();
         let rights = match identity {
             _ if self.is_open() => self.everything.clone(),
@@ -398,12 +398,12 @@ impl Security {
             let (put, remove) =
                 before.with(change.clone(), self.is_open(), clock::wall_us())?.changes_since(&before);
             let call = AccountsChange { version: before.version, put, remove, event: event.clone() };
-            if Calls::in_need(&self.router).run_with(Some(0), call).await? {
+            if SystemCalls::in_need(&self.router).run_with(Some(0), call).await? {
                 self.read_changes().await;
                 return Ok(());
             }
         }
-        Err(CallError::from(Refusal::Busy).into())
+        Err(CallError::from(AdmissionError::Busy).into())
     }
 
     /// Follows the rows and writes the audit trail, until the task is ended.

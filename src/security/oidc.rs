@@ -3,7 +3,7 @@
 //! what another has begun. It never knows: users, sessions.
 
 use super::{
-    token::{self, Expectation, KeySet, TokenError},
+    token::{self, ExpectedClaims, KeySet, TokenError},
     verifier::Hash,
 };
 use crate::{
@@ -73,7 +73,7 @@ struct Discovery {
 }
 
 /// Whom the provider names.
-pub(crate) struct Person {
+pub(crate) struct OidcUser {
     pub(crate) name: String,
     pub(crate) groups: Vec<String>,
 }
@@ -140,7 +140,7 @@ impl Provider {
         secret: &str,
         state: &str,
         code: &str,
-    ) -> Result<Person, SignOnError> {
+    ) -> Result<OidcUser, SignOnError> {
         let refused = |reason: &str| SignOnError::Refused(format!("{reason}: begin the login again"));
         if state != derived("state", secret) {
             return Err(refused("the login was begun in another browser"));
@@ -179,13 +179,13 @@ impl Provider {
     }
 
     /// Whom a program's token names.
-    pub(crate) async fn bearer(self: &Arc<Self>, token: &str) -> Result<Person, SignOnError> {
+    pub(crate) async fn bearer(self: &Arc<Self>, token: &str) -> Result<OidcUser, SignOnError> {
         self.person(&self.verify(token).await?)
     }
 
     async fn verify(self: &Arc<Self>, token: &str) -> Result<Json, SignOnError> {
         let OidcConfig { issuer, client_id, .. } = &self.config;
-        let expected = Expectation { issuer, audience: client_id, now_s: clock::system_us() as f64 / 1e6 };
+        let expected = ExpectedClaims { issuer, audience: client_id, now_s: clock::system_us() as f64 / 1e6 };
         let mut claims = token::verify(token, &self.discover().await?.keys, expected);
         if claims == Err(TokenError::Signature) {
             // The provider may have a new key.
@@ -194,7 +194,7 @@ impl Provider {
         claims.map_err(|error| SignOnError::Refused(error.to_string()))
     }
 
-    fn person(&self, claims: &Json) -> Result<Person, SignOnError> {
+    fn person(&self, claims: &Json) -> Result<OidcUser, SignOnError> {
         let OidcConfig { user_claim, groups_claim, .. } = &self.config;
         // Some providers omit the claim, and some send it as a string.
         let is_verified = claims.get("email_verified").is_none_or(|claim| *claim == true || *claim == "true");
@@ -204,7 +204,7 @@ impl Provider {
         let lacks =
             || SignOnError::Refused(format!("the token has no {user_claim}: see security.oidc.user_claim"));
         let name = claims[user_claim].as_str().ok_or_else(lacks)?.to_string();
-        Ok(Person { name, groups: token::texts(&claims[groups_claim]).map(str::to_string).collect() })
+        Ok(OidcUser { name, groups: token::texts(&claims[groups_claim]).map(str::to_string).collect() })
     }
 
     /// Returns the provider's metadata and keys. Falls back to the cache if a refresh fails or hangs.

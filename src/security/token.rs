@@ -46,7 +46,7 @@ struct Header {
 
 /// What a token has to say.
 #[derive(Clone, Copy)]
-pub struct Expectation<'a> {
+pub struct ExpectedClaims<'a> {
     pub issuer: &'a str,
     pub audience: &'a str,
     /// Seconds since 1970.
@@ -89,7 +89,7 @@ impl Key {
 }
 
 /// The claims of a token that is whole, and meant for this node now.
-pub fn verify(token: &str, keys: &KeySet, expected: Expectation<'_>) -> Result<Json, TokenError> {
+pub fn verify(token: &str, keys: &KeySet, expected: ExpectedClaims<'_>) -> Result<Json, TokenError> {
     let parts = || {
         let (signed, signature) = token.rsplit_once('.').filter(|_| token.len() <= TOKEN_BYTES_MAX)?;
         let (header, claims) = signed.split_once('.')?;

@@ -16,7 +16,7 @@ use crate::{
     peers::cluster::Cluster,
     ports::{
         client::ServerTls,
-        port::{Ports, Witness},
+        port::{Ports, TlsFailureHook},
     },
     rules::RulesService,
     schema_registry::Schemas,
@@ -205,7 +205,7 @@ fn health_monitor(core: &Core) -> HealthMonitor {
 
 /// Creates the client ports, which report failed TLS handshakes to the audit log.
 fn ports(config: &Config, security: Arc<Security>) -> Result<Ports> {
-    let witness: Witness = Arc::new(move |protocol, peer, reason| {
+    let witness: TlsFailureHook = Arc::new(move |protocol, peer, reason| {
         security.refuse("", Origin::new(protocol, peer.ip()), &format!("TLS: {reason}"));
     });
     Ok(Ports::new(config, ServerTls::new(&config.tls)?, &witness))

@@ -2,7 +2,7 @@
 
 use super::components::{Core, Services};
 use crate::{
-    status::{connections::Connections, consumer_lag::ConsumerLagSource, former_packs::FormerExposures},
+    status::{connections::Connections, consumer_lag::ConsumerLagSource, former_packs::HistoricalExposures},
     wire::{
         http::{AdminContext, HttpContext},
         kafka::server::KafkaContext,
@@ -99,7 +99,7 @@ pub(super) fn http(core: &Core, services: &Services) -> Arc<HttpContext> {
         schemas: services.schemas.clone(),
         sql: services.sql.clone(),
         rules: services.rules.clone(),
-        former_exposures: FormerExposures::default(),
+        former_exposures: HistoricalExposures::default(),
     })
 }
 

@@ -24,7 +24,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tollgate_cluster::consensus::{Consensus, Tenure};
+use tollgate_cluster::consensus::{Consensus, LeaderEpoch};
 use tollgate_engine::engine::Engine;
 use tollgate_procedures::schema_change::{GIVEN_AT_START, SchemaChange};
 use tollgate_schema::store::Store;
@@ -34,7 +34,7 @@ const LEADER_CHANGED: &str = "nothing was done: the leader has changed";
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-pub(super) struct LeaderDuties {
+pub(super) struct LeaderTasks {
     core: Arc<Core>,
     security: Arc<Security>,
     schemas: Arc<Schemas>,
@@ -74,9 +74,9 @@ fn schemas_given_us(core: &Core) -> Option<i64> {
     core.cluster.as_ref().map_or(Some(GIVEN_AT_START), |cluster| cluster.schemas_given_us())
 }
 
-impl LeaderDuties {
-    pub(super) fn new(core: Arc<Core>, services: &Services) -> Arc<LeaderDuties> {
-        Arc::new(LeaderDuties {
+impl LeaderTasks {
+    pub(super) fn new(core: Arc<Core>, services: &Services) -> Arc<LeaderTasks> {
+        Arc::new(LeaderTasks {
             kafka: Arc::new(KafkaPort::new(contexts::kafka(&core, services))),
             security: services.security.clone(),
             schemas: services.schemas.clone(),
@@ -98,7 +98,7 @@ impl LeaderDuties {
 
     /// Waits for a tenure other than that one, and takes up the duties. Returns it when clients are served,
     /// or when it has ended before that. An error is one of the configuration.
-    pub(super) async fn begin(&self, last: Option<Tenure>) -> Result<Tenure> {
+    pub(super) async fn begin(&self, last: Option<LeaderEpoch>) -> Result<LeaderEpoch> {
         let replication = &self.core.replication;
         let tenure = replication.wait_for(|now| now.tenure > last).await.tenure.expect("it was waited for");
         let outcome = tokio::select! {
@@ -114,7 +114,7 @@ impl LeaderDuties {
         Ok(tenure)
     }
 
-    async fn take_over(&self, tenure: Tenure) -> Result<()> {
+    async fn take_over(&self, tenure: LeaderEpoch) -> Result<()> {
         let core = &self.core;
         self.wait_for_partitions().await?;
         let given_us = schemas_given_us(core);
@@ -150,7 +150,7 @@ impl LeaderDuties {
     }
 
     /// Settles which configuration this tenure goes by.
-    async fn take_config(&self, tenure: Tenure) -> Result<()> {
+    async fn take_config(&self, tenure: LeaderEpoch) -> Result<()> {
         let Core { data_config, cluster, executors, .. } = &*self.core;
         self.security.refresh().await;
         let stored = match cluster.as_ref().and_then(|cluster| cluster.agreed_config()) {
@@ -186,7 +186,7 @@ impl LeaderDuties {
 
     /// What keeps a node alone from starting must not end a leader: its successors have the same files, and
     /// would end one after the other. Whether the step has succeeded.
-    fn tolerate(&self, tenure: Tenure, consequence: &'static str, outcome: Result<()>) -> Result<bool> {
+    fn tolerate(&self, tenure: LeaderEpoch, consequence: &'static str, outcome: Result<()>) -> Result<bool> {
         let still_leads = self.core.replication.read(Consensus::tenure) == Some(tenure);
         let Some(cluster) = self.core.cluster.as_ref().filter(|_| still_leads) else {
             return outcome.map(|()| true);

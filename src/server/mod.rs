@@ -26,7 +26,7 @@ use crate::{
         replication::Replication,
         snapshot_files::SnapshotDirectory,
         snapshot_thread::{Growth, SnapshotReport, SnapshotSource, SnapshotThread, SnapshotTrigger},
-        status_board::RecoveryFacts,
+        status_board::RecoveryMetrics,
         thread::{join, spawn},
         upgrade,
         watchdog::WatchdogThread,
@@ -39,7 +39,7 @@ use crate::{
     peers::{
         cluster::Cluster,
         comparer,
-        outlet::Outlets,
+        outlet::SendQueues,
         profile::Profile,
         relay::Arrival,
         transport::{PeersThread, TransportParts},
@@ -55,12 +55,12 @@ use crate::{
         identity::NodeIdentity,
         node_status::{NodeStatus, ProcessMonitor},
     },
-    wire::{self, volt::server::Front},
+    wire::{self, volt::server::SystemState},
 };
 use anyhow::{Context, Result};
 use components::{Core, Services};
 use crossbeam::channel::{Receiver, unbounded};
-use leader::LeaderDuties;
+use leader::LeaderTasks;
 use parking_lot::{Mutex, RwLock};
 use std::{
     net::SocketAddr,
@@ -95,7 +95,7 @@ pub struct Node {
     pub postgres_address: SocketAddr,
     threads: Threads,
     net: NetThread,
-    duties: Arc<LeaderDuties>,
+    duties: Arc<LeaderTasks>,
     _exported: Arc<ExportedStreams>,
     // Held as long as the server runs: one server per directory.
     _directory: DataDirectory,
@@ -148,7 +148,7 @@ impl Node {
         let peers = peers.map(|socket| (socket, to_net));
         let (core, services, threads) =
             Threads::start(config, &registry, &directory, data, addresses, peers)?;
-        let duties = LeaderDuties::new(core.clone(), &services);
+        let duties = LeaderTasks::new(core.clone(), &services);
         let exported = Arc::new(ExportedStreams(core.data_config.clone()));
         let user: Weak<ExportedStreams> = Arc::downgrade(&exported);
         core.schema_changes.tell(user);
@@ -376,7 +376,7 @@ impl Threads {
         let mailboxes = (0..config.executor_count()).map(|_| Arc::new(ExecutorMailbox::new(helper.clone())));
         let executors = Executors::new(mailboxes.collect(), config.partitions);
         let ((to_log, log_requests), (to_snapshots, snapshot_requests)) = (unbounded(), unbounded());
-        let (outlets, (to_fetch, offers)) = (Arc::new(Outlets::default()), mpsc::unbounded_channel());
+        let (outlets, (to_fetch, offers)) = (Arc::new(SendQueues::default()), mpsc::unbounded_channel());
         let replication =
             Replication::new(member, consensus, to_log, executors.clone(), outlets.clone(), to_fetch);
         // Until the schemas are brought into the data, only the server itself calls.
@@ -412,7 +412,7 @@ impl Threads {
         let retention = core.cluster.as_deref().map_or_else(|| config.retention(), Cluster::retention);
         let retention = Arc::new(RwLock::new(retention));
         *board.recovery.lock() =
-            RecoveryFacts { ms: 0, blocks: report.blocks, snapshots_refused: report.snapshots_refused };
+            RecoveryMetrics { ms: 0, blocks: report.blocks, snapshots_refused: report.snapshots_refused };
         let transport = peers.zip(core.cluster.clone()).map(|((socket, relays), cluster)| TransportParts {
             relays,
             config: config.clone(),
@@ -554,7 +554,7 @@ fn start_net(
     core: Arc<Core>,
     services: Arc<Services>,
     threads: &Threads,
-    duties: Arc<LeaderDuties>,
+    duties: Arc<LeaderTasks>,
     relays: mpsc::Receiver<Arrival>,
 ) -> Result<NetThread> {
     let (net_core, helper) = (core.config.net_core, threads.helper.clone());
@@ -580,7 +580,7 @@ fn start_net(
         runtime.block_on(async move {
             let volt_context = contexts::volt(&core, &services);
             let front =
-                Front::new(contexts::system_procedures(&core, &services, volt_context.clients.clone()));
+                SystemState::new(contexts::system_procedures(&core, &services, volt_context.clients.clone()));
             let admin = contexts::http_admin(&core, &services, duties.kafka.clone());
             let (executors, replication) = (core.executors.clone(), core.replication.clone());
             let help = tokio::spawn(async move {
@@ -642,7 +642,7 @@ async fn last_answers(core: &Core, ports: &Ports) {
     }
 }
 
-async fn keep_up(core: Arc<Core>, process: Arc<ProcessMonitor>, duties: Arc<LeaderDuties>) {
+async fn keep_up(core: Arc<Core>, process: Arc<ProcessMonitor>, duties: Arc<LeaderTasks>) {
     let mut every = tokio::time::interval(Duration::from_millis(500));
     let mut buffers = usage::WriteBuffers::default();
     loop {

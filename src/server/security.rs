@@ -11,7 +11,7 @@ use crate::{
     },
     ports::{client::ServerTls, listeners::Addresses, reach},
     security::{Security, audit},
-    wire::volt::server::{Front, answer_node},
+    wire::volt::server::{SystemState, answer_node},
 };
 use anyhow::Result;
 use std::{sync::Arc, time::Duration};
@@ -59,7 +59,7 @@ pub(super) async fn renew_certificates(
 pub(super) async fn take_relays(
     core: Arc<Core>,
     services: Arc<Services>,
-    front: Arc<Front>,
+    front: Arc<SystemState>,
     mut arrivals: Receiver<Arrival>,
 ) {
     while let Some(arrival) = arrivals.recv().await {
@@ -72,7 +72,7 @@ pub(super) async fn take_relays(
     }
 }
 
-async fn take_relay(core: &Core, services: &Services, front: &Arc<Front>, arrival: Arrival) -> Result<()> {
+async fn take_relay(core: &Core, services: &Services, front: &Arc<SystemState>, arrival: Arrival) -> Result<()> {
     let cluster = core.cluster.as_ref().expect("only a cluster has a peers' port");
     let (stream, service, voucher) = cluster.accept(arrival).await?;
     let (stream, service, channel) = match service {

@@ -6,7 +6,7 @@ use super::components::{Core, Services};
 use crate::{
     calls::{
         CallError, change_control::ChangeControl, latency::Latency, own, router::CallRouter,
-        schema_change::SchemaChanges, single::OneCall,
+        schema_change::SchemaChanges, single::SingleCall,
     },
     node::replication::Replication,
     os::clock,
@@ -234,7 +234,7 @@ impl Runner {
         let identity = format!("task {} {due_us}", self.task.name);
         let identity = self.keeps_time().then_some(identity.as_bytes());
         let procedure = self.scheduler.router.admit(&self.task.procedure)?;
-        let call = OneCall { procedure, parameters, destination, identity };
+        let call = SingleCall { procedure, parameters, destination, identity };
         call.submit(&self.scheduler.router, &self.latency).await?.reply().await.map(drop)
     }
 }

@@ -1,7 +1,7 @@
 //! What a caller may do by SQL, and what the audit trail hears of it: never the text, which may have personal
 //! values. It never knows how he has logged in.
 
-use crate::security::{Caller, Denial};
+use crate::security::{Caller, PermissionDenied};
 use std::collections::BTreeSet;
 use tollgate_procedures::rights::Permission;
 use tollgate_schema::{
@@ -14,18 +14,18 @@ pub(super) fn masks_personal(caller: &Caller) -> bool {
     !caller.rights().has(Permission::Personal)
 }
 
-pub(super) fn check_query(caller: &Caller, catalog: &Catalog, query: &Query) -> Result<(), Denial> {
+pub(super) fn check_query(caller: &Caller, catalog: &Catalog, query: &Query) -> Result<(), PermissionDenied> {
     check_reads(caller, catalog, &query.tables())
 }
 
-fn check_reads(caller: &Caller, catalog: &Catalog, tables: &BTreeSet<TableId>) -> Result<(), Denial> {
+fn check_reads(caller: &Caller, catalog: &Catalog, tables: &BTreeSet<TableId>) -> Result<(), PermissionDenied> {
     match tables.iter().find(|table| caller.rights().is_kept_from(catalog, **table)) {
         Some(table) => Err(caller.deny_reading(&catalog.table(*table).name)),
         None => Ok(()),
     }
 }
 
-pub(super) fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> Result<(), Denial> {
+pub(super) fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> Result<(), PermissionDenied> {
     caller.require(Permission::Sql, "change rows by SQL")?;
     let tables = write.tables();
     check_reads(caller, catalog, &tables)?;

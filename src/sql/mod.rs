@@ -13,7 +13,7 @@ pub(crate) mod system_procedures;
 mod watch;
 mod write;
 
-pub(crate) use refusal::{Reason, Refusal};
+pub(crate) use refusal::{Reason, StatementError};
 pub(crate) use watch::Cancellation;
 
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
         change_control::ChangeControl,
         forwarded,
         router::CallRouter,
-        schema_change::{SchemaChanges, SchemaRefusal},
+        schema_change::{SchemaChanges, SchemaRejection},
         slots::Slots,
     },
     limits,
@@ -33,7 +33,7 @@ use crate::{
     os::clock,
     peers::cluster::Cluster,
     security::{Caller, ChangeRecord, subject},
-    status::shared_views::SharedViews,
+    status::shared_views::SnapshotCache,
 };
 use std::{sync::Arc, time::Duration};
 use tollgate_procedures::{
@@ -41,7 +41,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{catalog::Catalog, ddl};
 use tollgate_sql::{
-    Column, Conventions, Datum, ErrorKind, Extension, PlanBudget, Plans, Reach, ResultSet, Script, Setting,
+    Column, Conventions, Datum, ErrorKind, Extension, PlanBudget, Plans, PartitionScope, ResultSet, Script, PlanContext,
     SqlError, SqlType, Statement, Usage, Write,
 };
 use watch::Watch;
@@ -60,7 +60,7 @@ pub(crate) struct SqlService {
     pub(crate) slots: Arc<Slots>,
     /// Limits concurrent SQL planning, which does not queue behind `slots`.
     pub(crate) plan_slots: Arc<Slots>,
-    pub(crate) views: Arc<SharedViews>,
+    pub(crate) views: Arc<SnapshotCache>,
 }
 
 /// A text of statements, and how it is to be run.
@@ -107,15 +107,15 @@ impl Request {
     }
 
     /// Its parameters are open.
-    fn setting<'a>(&'a self, catalog: &'a Catalog, masks_personal: bool) -> Setting<'a> {
+    fn setting<'a>(&'a self, catalog: &'a Catalog, masks_personal: bool) -> PlanContext<'a> {
         let (conventions, extension) = (self.conventions, self.extension.as_deref());
-        Setting { masks_personal, conventions, extension, types: &self.types, ..Setting::new(catalog) }
+        PlanContext { masks_personal, conventions, extension, types: &self.types, ..PlanContext::new(catalog) }
     }
 }
 
 /// What one statement answers; a text of DDL has one answer.
 #[derive(Debug)]
-pub(crate) enum Answer {
+pub(crate) enum StatementResult {
     /// `age`: how old the rows were that the query saw, when it began.
     Rows {
         rows: ResultSet,
@@ -148,7 +148,7 @@ enum Group {
 impl Group {
     fn reads_no_rows(&self, service: &SqlService) -> bool {
         let reads_none = |read::Plans { indexed, .. }: &read::Plans| {
-            indexed.explanation().is_some() || indexed.reach(service.router.ring()) == Reach::None
+            indexed.explanation().is_some() || indexed.reach(service.router.ring()) == PartitionScope::None
         };
         matches!(self, Group::Read(queries) if queries.iter().all(reads_none))
     }
@@ -168,13 +168,13 @@ pub(crate) async fn run(
     service: &Arc<SqlService>,
     caller: &Caller,
     request: Request,
-) -> Result<Vec<Answer>, Refusal> {
+) -> Result<Vec<StatementResult>, StatementError> {
     caller.require(Permission::SqlRead, "ask by SQL")?;
     let (began, timeout) = (clock::now(), request.timeout);
     let (mut request, mut attempts) = (Arc::new(request), 1);
     loop {
         match attempt(service, caller, request.clone()).await {
-            Err(Refusal { reason: Reason::Statement(error), has_written: false, .. })
+            Err(StatementError { reason: Reason::Statement(error), has_written: false, .. })
                 if error.kind == ErrorKind::Conflict && attempts < limits::SQL_ATTEMPTS_MAX =>
             {
                 attempts += 1;
@@ -194,7 +194,7 @@ async fn attempt(
     service: &Arc<SqlService>,
     caller: &Caller,
     request: Arc<Request>,
-) -> Result<Vec<Answer>, Refusal> {
+) -> Result<Vec<StatementResult>, StatementError> {
     let catalog = service.router.registry().catalog().clone();
     let planning = (request.clone(), catalog.clone(), service.clone(), access::masks_personal(caller));
     let watch = Watch::new(&request, caller.clone());
@@ -222,7 +222,7 @@ async fn attempt(
         caller.require(Permission::Admin, "change the schema")?;
         let record = caller.begin_change("DDL".to_string());
         record.clone().around(change_schema(service, caller.clone(), record, &request.text)).await?;
-        return Ok(vec![Answer::SchemaChange]);
+        return Ok(vec![StatementResult::SchemaChange]);
     };
     for group in &groups {
         match group {
@@ -258,7 +258,7 @@ async fn attempt(
         let is_submitted = writes && !matches!(outcome, Err(Reason::Statement(_)));
         let outcome =
             if is_submitted { outcome } else { caller.check_revoked().map_err(Reason::from).and(outcome) };
-        answers.extend(outcome.map_err(|reason| Refusal { reason, done: answers.len(), has_written })?);
+        answers.extend(outcome.map_err(|reason| StatementError { reason, done: answers.len(), has_written })?);
         has_written |= writes;
     }
     Ok(answers)
@@ -284,7 +284,7 @@ pub(crate) async fn describe(
     service: &Arc<SqlService>,
     caller: &Caller,
     request: Request,
-) -> Result<Description, Refusal> {
+) -> Result<Description, StatementError> {
     caller.require(Permission::SqlRead, "ask by SQL")?;
     let (catalog, masks_personal) =
         (service.router.registry().catalog().clone(), access::masks_personal(caller));
@@ -316,12 +316,12 @@ fn groups(
     budget: &PlanBudget,
 ) -> Result<Option<Vec<Group>>, SqlError> {
     let Some(script) = Script::parse(&request.text, budget)? else { return Ok(None) };
-    let setting = Setting { values: Some(&request.values), ..request.setting(catalog, masks_personal) };
+    let setting = PlanContext { values: Some(&request.values), ..request.setting(catalog, masks_personal) };
     let statements = tollgate_sql::plan(&script, &setting)?.statements;
-    let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.reach(service.router.ring()) != Reach::None);
+    let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.reach(service.router.ring()) != PartitionScope::None);
     let mut without_indexes = match statements.iter().any(reads_tables) {
         true => {
-            tollgate_sql::plan(&script, &Setting { has_indexes: false, ..setting })?.statements.into_iter()
+            tollgate_sql::plan(&script, &PlanContext { has_indexes: false, ..setting })?.statements.into_iter()
         }
         false => Vec::new().into_iter(),
     };
@@ -398,7 +398,7 @@ async fn change_schema(
     };
     let outcome =
         service.schema_changes.by_ddl(text, service.change_control.wants_four_eyes(), inspect).await;
-    if let Err(SchemaRefusal::Change(SchemaChangeError::Ddl(error))) = &outcome {
+    if let Err(SchemaRejection::Change(SchemaChangeError::Ddl(error))) = &outcome {
         record.describe(|| vec![format!("DDL: {}", error.message)]);
     }
     match outcome {
@@ -410,10 +410,10 @@ async fn change_schema(
             Ok(())
         }
         // Why it is not the one that is there already helps who runs a script again.
-        Err(SchemaRefusal::Change(SchemaChangeError::Ddl(error))) if error.message.contains(" already") => {
+        Err(SchemaRejection::Change(SchemaChangeError::Ddl(error))) if error.message.contains(" already") => {
             Err(Reason::Schema(format!("{error}: {difference}")))
         }
-        Err(SchemaRefusal::Call(error)) if error.is_temporary() => Err(error.into()),
+        Err(SchemaRejection::Call(error)) if error.is_temporary() => Err(error.into()),
         Err(error) => Err(Reason::Schema(error.to_string())),
     }
 }

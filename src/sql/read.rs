@@ -3,7 +3,7 @@
 //! priority. It never knows who asks.
 
 use super::{
-    Answer, Job, Reason, Request,
+    StatementResult, Job, Reason, Request,
     watch::{budget, charge},
 };
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
     memory_pool::Reservation,
     node::executors::LocalCopy,
     os::clock,
-    status::shared_views::Views,
+    status::shared_views::Snapshots,
 };
 use anyhow::Context as _;
 use parking_lot::{Mutex, MutexGuard};
@@ -24,9 +24,9 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{
     catalog::Catalog,
-    store::{Frozen, HistorySlice, SlicePlace, Store},
+    store::{ReadSnapshot, HistorySlice, SliceCursor, Store},
 };
-use tollgate_sql::{Environment, ErrorKind, Freezer, Partitions, Query, Reach, ResultSet, SqlError, Usage};
+use tollgate_sql::{Environment, ErrorKind, SnapshotSource, Partitions, Query, PartitionScope, ResultSet, SqlError, Usage};
 
 /// One query, planned both ways.
 pub(super) struct Plans {
@@ -44,17 +44,17 @@ impl Plans {
 }
 
 /// Answers each query; all see one moment.
-pub(super) async fn run(job: Job, queries: Vec<Plans>, request: Arc<Request>) -> Result<Vec<Answer>, Reason> {
+pub(super) async fn run(job: Job, queries: Vec<Plans>, request: Arc<Request>) -> Result<Vec<StatementResult>, Reason> {
     let is_run = |plans: &&Plans| plans.indexed.explanation().is_none();
     let reach = queries
         .iter()
         .filter(is_run)
         .map(|plans| plans.indexed.reach(job.service.router.ring()))
-        .fold(Reach::None, Reach::and);
+        .fold(PartitionScope::None, PartitionScope::and);
     let walks = queries.iter().any(|plans| plans.indexed.walks());
     let queries: Arc<[Plans]> = queries.into();
     let quick = match reach {
-        Reach::None => Some(compute(&job, &queries, request.rows_max).await?),
+        PartitionScope::None => Some(compute(&job, &queries, request.rows_max).await?),
         _ if !walks && request.copy.is_none() => {
             Some(look_up(&job, &queries, reach, request.rows_max).await?)
         }
@@ -85,7 +85,7 @@ async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<O
 }
 
 /// Answers on frozen views. It blocks.
-fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result<Vec<Answer>, Reason> {
+fn walk(job: &Job, queries: &[Plans], reach: PartitionScope, request: &Request) -> Result<Vec<StatementResult>, Reason> {
     let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
     let answer = |partitions: Partitions<'_>| {
         let mut throttle = job.service.board.throttle();
@@ -108,7 +108,7 @@ fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result
         && query.is_partitionwise()
     {
         let in_turn =
-            |slice_rows| answer(Partitions::InTurn(&Turns { job, query, slice_rows, turn: Cell::new(None) }));
+            |slice_rows| answer(Partitions::InTurn(&SequentialSnapshots { job, query, slice_rows, turn: Cell::new(None) }));
         // Where rows move under a walk in slices, they are likely to do so again.
         let results = beside_calls(|| match in_turn(limits::QUERY_SLICE_ROWS) {
             Err(error) if error.kind == ErrorKind::Conflict => in_turn(u64::MAX),
@@ -117,20 +117,20 @@ fn walk(job: &Job, queries: &[Plans], reach: Reach, request: &Request) -> Result
         return Ok(answers(results??, Duration::ZERO));
     }
     let (views, age) = freeze(job, reach, request)?;
-    let views: Vec<&Frozen> = views.iter().map(|view| &view.rows).collect();
+    let views: Vec<&ReadSnapshot> = views.iter().map(|view| &view.rows).collect();
     views.iter().try_for_each(|view| job.check_catalog(view.catalog()))?;
     Ok(answers(beside_calls(|| answer(Partitions::Frozen(&views)))??, age))
 }
 
 /// Freezes one partition after the other for a query.
-struct Turns<'a> {
+struct SequentialSnapshots<'a> {
     job: &'a Job,
     query: &'a Query,
     slice_rows: u64,
     turn: Cell<Option<MutexGuard<'a, ()>>>,
 }
 
-impl Turns<'_> {
+impl SequentialSnapshots<'_> {
     /// Why a query ends for which a partition has frozen nothing.
     fn failure(&self, error: &anyhow::Error) -> SqlError {
         let conflict = || SqlError::new(ErrorKind::Conflict, format!("{error:#}; please try again"));
@@ -138,7 +138,7 @@ impl Turns<'_> {
     }
 }
 
-impl Freezer for Turns<'_> {
+impl SnapshotSource for SequentialSnapshots<'_> {
     fn catalog(&self) -> &Catalog {
         &self.job.catalog
     }
@@ -147,7 +147,7 @@ impl Freezer for Turns<'_> {
         self.job.service.executors.partitions().into()
     }
 
-    fn freeze(&self, partition: usize) -> Result<Frozen, SqlError> {
+    fn freeze(&self, partition: usize) -> Result<ReadSnapshot, SqlError> {
         let (Job { service, watch, .. }, asked) = (self.job, clock::now());
         self.turn.take().into_iter().for_each(MutexGuard::unlock_fair);
         let patience = watch.left().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
@@ -167,7 +167,7 @@ impl Freezer for Turns<'_> {
         self.slice_rows
     }
 
-    fn freeze_slice(&self, partition: usize, place: SlicePlace) -> Result<HistorySlice, SqlError> {
+    fn freeze_slice(&self, partition: usize, place: SliceCursor) -> Result<HistorySlice, SqlError> {
         let (Job { service, watch, .. }, asked) = (self.job, clock::now());
         let slice = service.executors.freeze_slice(partition as PartitionId, place, watch.left());
         let slice = slice.and_then(|slice| slice.context("rows have moved meanwhile"));
@@ -176,8 +176,8 @@ impl Freezer for Turns<'_> {
     }
 }
 
-fn answers(results: Vec<(ResultSet, Reservation)>, age: Duration) -> Vec<Answer> {
-    results.into_iter().map(|(rows, memory)| Answer::Rows { rows, age, memory }).collect()
+fn answers(results: Vec<(ResultSet, Reservation)>, age: Duration) -> Vec<StatementResult> {
+    results.into_iter().map(|(rows, memory)| StatementResult::Rows { rows, age, memory }).collect()
 }
 
 /// The answers of several queries share the memory.
@@ -204,7 +204,7 @@ fn answer_all<'q>(
 }
 
 /// Views of the partitions that are needed, and their age.
-fn freeze(job: &Job, reach: Reach, request: &Request) -> Result<(Views, Duration), Reason> {
+fn freeze(job: &Job, reach: PartitionScope, request: &Request) -> Result<(Snapshots, Duration), Reason> {
     let (executors, left) = (&job.service.executors, job.watch.left());
     let fresh = |views| (Arc::new(views), Duration::ZERO);
     let of_copy = |copy: LocalCopy, partitions: Range<PartitionId>| {
@@ -216,14 +216,14 @@ fn freeze(job: &Job, reach: Reach, request: &Request) -> Result<(Views, Duration
         None => executors.freeze_one(partition, left).map(|view| fresh(vec![view])),
     };
     let views = match (reach, request.copy) {
-        (Reach::None, _) => Ok(fresh(Vec::new())),
-        (Reach::Any, _) => one(0),
-        (Reach::One(partition), _) => one(partition),
-        (Reach::All, Some(copy)) => of_copy(copy, 0..executors.partitions()),
-        (Reach::All, None) if request.may_be_stale => {
+        (PartitionScope::None, _) => Ok(fresh(Vec::new())),
+        (PartitionScope::Any, _) => one(0),
+        (PartitionScope::One(partition), _) => one(partition),
+        (PartitionScope::All, Some(copy)) => of_copy(copy, 0..executors.partitions()),
+        (PartitionScope::All, None) if request.may_be_stale => {
             job.service.views.recent(&job.catalog, || executors.freeze_all(left))
         }
-        (Reach::All, None) => executors.freeze_all(left).map(fresh),
+        (PartitionScope::All, None) => executors.freeze_all(left).map(fresh),
     };
     views.or_else(|error| {
         // Who waited for a partition for as long as he wanted to is told just that.
@@ -263,7 +263,7 @@ impl Task for Lookup {
 async fn look_up(
     job: &Job,
     queries: &Arc<[Plans]>,
-    reach: Reach,
+    reach: PartitionScope,
     rows_max: usize,
 ) -> Result<Outcome, Reason> {
     let (router, outcome) = (&job.service.router, Arc::new(Mutex::new(Ok(Vec::new()))));
@@ -277,11 +277,11 @@ async fn look_up(
     let number = ticket.number();
     let call = async {
         match reach {
-            Reach::All => own::call_on_executor(router, None, ReadTaskEverywhere { number }).await,
-            Reach::One(partition) => {
+            PartitionScope::All => own::call_on_executor(router, None, ReadTaskEverywhere { number }).await,
+            PartitionScope::One(partition) => {
                 own::call_on_executor(router, Some(partition), ReadTaskInPartition { number }).await
             }
-            Reach::None | Reach::Any => {
+            PartitionScope::None | PartitionScope::Any => {
                 own::call_on_executor(router, Some(0), ReadTaskInPartition { number }).await
             }
         }

@@ -2,7 +2,7 @@
 
 use crate::{
     calls::{CallError, slots::SlotError, volt::SystemError},
-    security::Denial,
+    security::PermissionDenied,
 };
 use std::fmt;
 use tollgate_engine::failure::{Failure, FailureKind};
@@ -11,7 +11,7 @@ use tollgate_sql::{ErrorKind, SqlError};
 
 /// A statement has failed. It has changed nothing, unless a call says that its outcome is unknown.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct StatementError {
     pub(crate) reason: Reason,
     /// How many statements before it are done.
     pub(crate) done: usize,
@@ -24,7 +24,7 @@ pub(crate) enum Reason {
     #[error(transparent)]
     Statement(SqlError),
     #[error("{0}")]
-    Denial(Denial),
+    Denial(PermissionDenied),
     /// DDL is refused.
     #[error("{0}")]
     Schema(String),
@@ -49,19 +49,19 @@ impl From<SqlError> for Reason {
     }
 }
 
-impl From<Denial> for Reason {
-    fn from(denial: Denial) -> Reason {
+impl From<PermissionDenied> for Reason {
+    fn from(denial: PermissionDenied) -> Reason {
         Reason::Denial(denial)
     }
 }
 
-impl<R: Into<Reason>> From<R> for Refusal {
-    fn from(reason: R) -> Refusal {
-        Refusal { reason: reason.into(), done: 0, has_written: false }
+impl<R: Into<Reason>> From<R> for StatementError {
+    fn from(reason: R) -> StatementError {
+        StatementError { reason: reason.into(), done: 0, has_written: false }
     }
 }
 
-impl Refusal {
+impl StatementError {
     /// What goes behind the reason: which statements are done, if any are.
     pub(crate) fn progress(&self) -> String {
         match self.done {
@@ -72,14 +72,14 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for StatementError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.reason, self.progress())
     }
 }
 
-impl From<Refusal> for SystemError {
-    fn from(refusal: Refusal) -> SystemError {
+impl From<StatementError> for SystemError {
+    fn from(refusal: StatementError) -> SystemError {
         let progress = refusal.progress();
         let SystemError { status, text } = match refusal.reason {
             Reason::Statement(error)

@@ -3,7 +3,7 @@
 //! leads to are looked for before it begins, on a thread of its own: partitions are not held up by a walk
 //! over a table. It never knows who asks.
 
-use super::{Answer, Group, Job, Reason, watch::budget};
+use super::{StatementResult, Group, Job, Reason, watch::budget};
 use crate::{
     calls::{CallError, forwarded, own},
     limits,
@@ -24,10 +24,10 @@ use tollgate_sql::{Environment, ErrorKind, SqlError, Transaction, Usage, Write};
 const LOOKS_MAX: usize = 12;
 
 /// Carries out all statements in one transaction, and answers for each.
-pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<Answer>, Reason> {
+pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<StatementResult>, Reason> {
     let service = job.service.clone();
     let answers = |counts: Vec<i64>| {
-        Vec::from_iter(counts.into_iter().map(|rows| Answer::Change { rows: rows as u64 }))
+        Vec::from_iter(counts.into_iter().map(|rows| StatementResult::Change { rows: rows as u64 }))
     };
     if let Some(counts) =
         forwarded::claim::<RunTaskInPartition>().or_else(forwarded::claim::<RunTaskEverywhere>)

@@ -13,7 +13,7 @@ use tollgate_engine::{
     counters::{Counters, ProcedureCounters},
     long_calls::ShortProcedures,
 };
-use tollgate_procedures::{Registry, registry::Registered, rules::Policy, transaction::RULES_MAX};
+use tollgate_procedures::{Registry, registry::RegisteredProcedure, rules::Policy, transaction::RULES_MAX};
 
 /// Since the start.
 #[derive(Clone, Debug, Serialize)]
@@ -139,7 +139,7 @@ fn procedures(registry: &Registry, counters: &Counters, short: &ShortProcedures)
     shown
 }
 
-fn procedure(registered: &Registered, counted: &ProcedureCounters, is_short: bool) -> ProcedureStatus {
+fn procedure(registered: &RegisteredProcedure, counted: &ProcedureCounters, is_short: bool) -> ProcedureStatus {
     let ProcedureCounters { invocations, aborts, failures, repeats, .. } = *counted;
     ProcedureStatus {
         name: registered.procedure.name.clone(),

@@ -17,13 +17,13 @@ use std::{
 /// The open connections by their ids.
 #[derive(Default)]
 pub(crate) struct Connections {
-    open: Mutex<BTreeMap<i64, Arc<ConnectionFacts>>>,
+    open: Mutex<BTreeMap<i64, Arc<ConnectionMetrics>>>,
     last_id: AtomicI64,
 }
 
 /// What one connection counts. Its reader and its writer add; every figure only says what was a moment ago.
 #[derive(Debug)]
-pub(crate) struct ConnectionFacts {
+pub(crate) struct ConnectionMetrics {
     /// From 1; no two connections of one process have the same.
     pub id: i64,
     pub peer: SocketAddr,
@@ -42,9 +42,9 @@ pub(crate) struct ConnectionFacts {
 
 impl Connections {
     /// A connection was accepted. It is listed once it has logged in.
-    pub(crate) fn accepted(&self, peer: SocketAddr, local: SocketAddr) -> Arc<ConnectionFacts> {
+    pub(crate) fn accepted(&self, peer: SocketAddr, local: SocketAddr) -> Arc<ConnectionMetrics> {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        Arc::new(ConnectionFacts {
+        Arc::new(ConnectionMetrics {
             id,
             peer,
             local,
@@ -57,7 +57,7 @@ impl Connections {
         })
     }
 
-    pub(crate) fn open(&self, facts: &Arc<ConnectionFacts>) {
+    pub(crate) fn open(&self, facts: &Arc<ConnectionMetrics>) {
         self.open.lock().insert(facts.id, facts.clone());
     }
 
@@ -66,7 +66,7 @@ impl Connections {
     }
 
     /// Those that are logged in, the oldest first.
-    pub(crate) fn list(&self) -> Vec<Arc<ConnectionFacts>> {
+    pub(crate) fn list(&self) -> Vec<Arc<ConnectionMetrics>> {
         self.open.lock().values().cloned().collect()
     }
 

@@ -12,7 +12,7 @@ pub(crate) trait ConsumerLagSource: Send + Sync {
 /// Consumer groups and partition offsets, sorted by name.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct ConsumerLag {
-    pub(crate) groups: Vec<GroupFacts>,
+    pub(crate) groups: Vec<GroupStats>,
     pub(crate) committed: Vec<Committed>,
     pub(crate) ends: Vec<End>,
     /// The number of entries omitted because of [`crate::limits::KAFKA_LAGS_MAX`].
@@ -20,7 +20,7 @@ pub(crate) struct ConsumerLag {
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) struct GroupFacts {
+pub(crate) struct GroupStats {
     pub(crate) group: String,
     pub(crate) members: usize,
 }

@@ -5,7 +5,7 @@ use crate::calls::{CallError, own, router::CallRouter};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
-use tollgate_procedures::rules::{Exposure, FormerPack, decisions::RulesetFind, model::Ruleset};
+use tollgate_procedures::rules::{Exposure, HistoricalPack, decisions::RulesetFind, model::Ruleset};
 
 /// With so many rulesets all are forgotten. It is more than an answer has decisions.
 const RULESETS_MAX: usize = 4096;
@@ -15,11 +15,11 @@ const RULESETS_MAX: usize = 4096;
 pub(crate) async fn compile<T: Send + 'static>(
     router: &CallRouter,
     (pack, ruleset): (String, Ruleset),
-    work: impl FnOnce(FormerPack) -> T + Send + 'static,
+    work: impl FnOnce(HistoricalPack) -> T + Send + 'static,
 ) -> Result<Result<T, String>, CallError> {
     let kept = own::call(router, Some(0), RulesetFind { pack: pack.clone(), ruleset: ruleset.0 }).await?;
     let Some(kept) = kept else { return Ok(Err(format!("ruleset {ruleset} is not kept"))) };
-    let compiled = tokio::task::spawn_blocking(move || FormerPack::compile(&kept, &pack).map(work)).await;
+    let compiled = tokio::task::spawn_blocking(move || HistoricalPack::compile(&kept, &pack).map(work)).await;
     let compiled = compiled.unwrap_or_else(|error| Err(error.to_string()));
     Ok(compiled.map_err(|error| format!("its rules don't compile any more: {error}")))
 }
@@ -29,9 +29,9 @@ type Exposures = Vec<Arc<Exposure>>;
 
 /// By pack and ruleset.
 #[derive(Default)]
-pub(crate) struct FormerExposures(Mutex<FxHashMap<(String, Ruleset), Exposures>>);
+pub(crate) struct HistoricalExposures(Mutex<FxHashMap<(String, Ruleset), Exposures>>);
 
-impl FormerExposures {
+impl HistoricalExposures {
     /// Rules that can't be had have none.
     pub(crate) async fn get(
         &self,

@@ -14,11 +14,11 @@ use crate::{
     backup::continuous::BackupStatus,
     calls::{latency::Latency, router::CallRouter},
     config::Config,
-    export::facts::{ExportFacts, PartitionExportStatus},
+    export::facts::{ExportStats, PartitionExportStatus},
     memory_pool::MemoryPool,
     node::{
         replication::Replication,
-        status_board::{RecoveryFacts, SnapshotFacts, StatusBoard},
+        status_board::{RecoveryMetrics, SnapshotMetrics, StatusBoard},
     },
     os::{
         clock, logging,
@@ -48,7 +48,7 @@ pub(crate) struct StatusSource {
     pub(crate) latency: Arc<Latency>,
     pub(crate) short_procedures: Arc<ShortProcedures>,
     pub(crate) high_watermarks: Arc<HighWatermarks>,
-    pub(crate) exports: Arc<ExportFacts>,
+    pub(crate) exports: Arc<ExportStats>,
     pub(crate) backup: Arc<Mutex<BackupStatus>>,
     /// `None` if tracing is off.
     pub(crate) tracer: Option<Arc<Tracer>>,
@@ -92,8 +92,8 @@ pub struct NodeStatus {
     pub backup: Option<BackupStatus>,
     pub traces: Option<TracesStatus>,
     pub log: LogStatus,
-    pub snapshots: SnapshotFacts,
-    pub recovery: RecoveryFacts,
+    pub snapshots: SnapshotMetrics,
+    pub recovery: RecoveryMetrics,
     pub ports: PortsStatus,
     pub security: SecurityStatus,
     pub process: ProcessStatus,

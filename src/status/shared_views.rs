@@ -10,19 +10,19 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tollgate_engine::partition::FrozenAt;
+use tollgate_engine::partition::PositionedSnapshot;
 use tollgate_schema::catalog::Catalog;
 
 /// Views of partitions, in the order of their numbers.
-pub(crate) type Views = Arc<Vec<FrozenAt>>;
+pub(crate) type Snapshots = Arc<Vec<PositionedSnapshot>>;
 
 const AGE_MAX: Duration = Duration::from_millis(limits::VIEW_AGE_MAX_MS);
 
 #[derive(Default)]
-pub(crate) struct SharedViews {
+pub(crate) struct SnapshotCache {
     /// It is locked while views are made, so that those who come meanwhile get the same.
     newest: Mutex<Option<Entry>>,
-    /// How often [`SharedViews::forget`] was called.
+    /// How often [`SnapshotCache::forget`] was called.
     generation: AtomicU64,
     /// A query that freezes one partition at a time holds it meanwhile: see
     /// [`limits::QUERY_TURN_WAIT_MAX_MS`].
@@ -30,20 +30,20 @@ pub(crate) struct SharedViews {
 }
 
 struct Entry {
-    views: Views,
+    views: Snapshots,
     /// When they were asked for, and the generation then.
     asked: Instant,
     generation: u64,
 }
 
-impl SharedViews {
+impl SnapshotCache {
     /// Views under that catalogue with their age: the newest ones if they are young enough, else those that
     /// `freeze` gives. It blocks, and is called within tokio's runtime.
     pub(crate) fn recent<E>(
         self: &Arc<Self>,
         catalog: &Arc<Catalog>,
-        freeze: impl FnOnce() -> Result<Vec<FrozenAt>, E>,
-    ) -> Result<(Views, Duration), E> {
+        freeze: impl FnOnce() -> Result<Vec<PositionedSnapshot>, E>,
+    ) -> Result<(Snapshots, Duration), E> {
         let mut newest = self.newest.lock();
         let (now, generation) = (clock::now(), self.generation.load(Ordering::Acquire));
         if let Some(entry) = &*newest
@@ -79,7 +79,7 @@ mod tests {
 
     #[tokio::test]
     async fn queries_share_views_until_something_is_written() {
-        let (shared, catalog) = (Arc::new(SharedViews::default()), Arc::default());
+        let (shared, catalog) = (Arc::new(SnapshotCache::default()), Arc::default());
         let recent = || shared.recent(&catalog, || Ok::<_, ()>(Vec::new())).unwrap().0;
         // A thread may stand still for longer than views are shared, but not ten times in a row.
         assert!((0..10).any(|_| Arc::ptr_eq(&recent(), &recent())));

@@ -2,10 +2,10 @@
 
 use crate::{
     calls::router::CallRouter,
-    node::status_board::{PartitionFacts, StatusBoard},
+    node::status_board::{PartitionMetrics, StatusBoard},
 };
 use serde::Serialize;
-use tollgate_engine::expiry::Expired;
+use tollgate_engine::expiry::ExpiryCounts;
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     store::TableMemory,
@@ -68,7 +68,7 @@ impl StorageStatus {
         StorageStatus::of(router.registry().catalog(), &partitions)
     }
 
-    fn of(catalog: &Catalog, partitions: &[PartitionFacts]) -> StorageStatus {
+    fn of(catalog: &Catalog, partitions: &[PartitionMetrics]) -> StorageStatus {
         let partitions: Vec<_> =
             partitions.iter().map(|facts| PartitionStorage::of(catalog, facts)).collect();
         let mut tables: Vec<_> =
@@ -85,7 +85,7 @@ impl StorageStatus {
 }
 
 impl PartitionStorage {
-    fn of(catalog: &Catalog, facts: &PartitionFacts) -> PartitionStorage {
+    fn of(catalog: &Catalog, facts: &PartitionMetrics) -> PartitionStorage {
         let name = |table: TableId| &catalog.table(table).name;
         let table = |(table, _)| {
             // A table that is newer than the last measurement is shown as it began.
@@ -137,7 +137,7 @@ impl TableStatus {
 }
 
 impl ExpiryStatus {
-    fn of(expired: &Expired) -> ExpiryStatus {
+    fn of(expired: &ExpiryCounts) -> ExpiryStatus {
         ExpiryStatus { rows: expired.rows, last_rows: expired.last_rows, last_us: expired.last_us }
     }
 }
@@ -154,12 +154,12 @@ mod tests {
                    PARTITION TABLE cards ON COLUMN id;";
         ddl::extend(&mut catalog, ddl).expect("it is sound");
         let memory = |table, rows| TableMemory { table, rows, row_bytes: 100, ..TableMemory::default() };
-        let expired = |table, rows| Expired { table, rows, ..Expired::default() };
-        let facts = |partition| PartitionFacts {
+        let expired = |table, rows| ExpiryCounts { table, rows, ..ExpiryCounts::default() };
+        let facts = |partition| PartitionMetrics {
             partition,
             memory: vec![memory(0, 17), memory(1, 1_000)],
             expired: vec![expired(0, 3), expired(1, 5)],
-            ..PartitionFacts::default()
+            ..PartitionMetrics::default()
         };
         let status = StorageStatus::of(&catalog, &[facts(0), facts(1)]);
         let shown = |table: &TableStatus| {
@@ -167,7 +167,7 @@ mod tests {
         };
         let tables: Vec<_> = status.tables.iter().map(shown).collect();
         assert_eq!(tables, [("STATIONS".to_string(), 17, 200, 3), ("CARDS".to_string(), 2_000, 200, 10)]);
-        let unmeasured = StorageStatus::of(&catalog, &[PartitionFacts::default()]);
+        let unmeasured = StorageStatus::of(&catalog, &[PartitionMetrics::default()]);
         assert_eq!(
             unmeasured.partitions[0].tables,
             [TableStatus::new(0, "STATIONS"), TableStatus::new(1, "CARDS")]

@@ -17,7 +17,7 @@ mod tests;
 
 pub(crate) use checksummed::Checksummed;
 pub(crate) use error::{TlsError, TlsFault};
-pub(crate) use renewal::Renewable;
+pub(crate) use renewal::Reloadable;
 pub(crate) use stream::{ReadHalf, Stream, WriteHalf};
 
 use rustls::{

@@ -10,7 +10,7 @@ type Load<T> = Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>;
 /// When each file was written, and its length; `None`: it is not there.
 type Stamps = Vec<Option<(SystemTime, u64)>>;
 
-pub(crate) struct Renewable<T> {
+pub(crate) struct Reloadable<T> {
     files: Vec<PathBuf>,
     load: Load<T>,
     stamps: Mutex<Stamps>,
@@ -22,14 +22,14 @@ fn stamps(files: &[PathBuf]) -> Stamps {
     files.iter().map(stamp).collect()
 }
 
-impl<T: Clone> Renewable<T> {
+impl<T: Clone> Reloadable<T> {
     /// `files`: those that `load` reads.
     pub(crate) fn new(
         files: Vec<PathBuf>,
         load: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
-    ) -> Result<Renewable<T>, TlsError> {
+    ) -> Result<Reloadable<T>, TlsError> {
         let stamps = Mutex::new(stamps(&files));
-        Ok(Renewable { current: Mutex::new(load()?), files, load: Box::new(load), stamps })
+        Ok(Reloadable { current: Mutex::new(load()?), files, load: Box::new(load), stamps })
     }
 
     pub(crate) fn get(&self) -> T {

@@ -6,7 +6,7 @@ use super::{
     client::{Connection, Pipeline, Reply, ServerAddress, latency::Latency, pacer::Pacer},
     simulate::{line::STATIONS, tally::Outcome},
 };
-use crate::os::{clock, stop::Stop};
+use crate::os::{clock, stop::StopSignal};
 use anyhow::{Result, bail, ensure};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -36,7 +36,7 @@ enum Verdict {
 
 /// What clients have seen so far.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub struct Experience {
+pub struct ClientStats {
     pub acknowledged: u64,
     pub refused: u64,
     /// By the answer, or because the connection was lost.
@@ -49,9 +49,9 @@ pub struct Experience {
 
 /// What the data says of the taps.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub struct Findings {
+pub struct AuditResults {
     #[serde(flatten)]
-    pub seen: Experience,
+    pub seen: ClientStats,
     /// Acknowledged ones that are there, with the decision that was given.
     pub found: u64,
     pub twice: u64,
@@ -59,7 +59,7 @@ pub struct Findings {
     pub refused_but_there: u64,
 }
 
-impl Findings {
+impl AuditResults {
     pub fn is_sound(&self) -> bool {
         self.found == self.seen.acknowledged && self.twice == 0 && self.refused_but_there == 0
     }
@@ -79,7 +79,7 @@ impl Findings {
 struct Ledger {
     /// By tap.
     verdicts: Vec<Verdict>,
-    seen: Experience,
+    seen: ClientStats,
     last_acknowledged: Option<Instant>,
     latency: Latency,
 }
@@ -116,14 +116,14 @@ impl Ledger {
 /// Taps that are under way.
 pub struct Audit {
     ledger: Arc<Mutex<Ledger>>,
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
     gates: Vec<JoinHandle<()>>,
 }
 
 impl Audit {
     /// Begins to tap with the cards from 1 to `cards`, an equal share through each node.
     pub fn start(nodes: &[ServerAddress], per_second: f64, cards: i32) -> Audit {
-        let (ledger, stop) = (Arc::<Mutex<Ledger>>::default(), Arc::<Stop>::default());
+        let (ledger, stop) = (Arc::<Mutex<Ledger>>::default(), Arc::<StopSignal>::default());
         let per_second = per_second / nodes.len() as f64;
         let start = |node: &ServerAddress| {
             let gate =
@@ -133,7 +133,7 @@ impl Audit {
         Audit { gates: nodes.iter().map(start).collect(), ledger, stop }
     }
 
-    pub fn seen(&self) -> Experience {
+    pub fn seen(&self) -> ClientStats {
         self.ledger.lock().seen
     }
 
@@ -143,11 +143,11 @@ impl Audit {
     }
 
     /// Ends the taps, and looks up every one of them through that node.
-    pub fn verify(&mut self, node: &ServerAddress) -> Result<Findings> {
+    pub fn verify(&mut self, node: &ServerAddress) -> Result<AuditResults> {
         self.stop.stop();
         self.gates.drain(..).for_each(|gate| gate.join().expect("a gate does not panic"));
         let (ledger, mut connection) = (self.ledger.lock(), Connection::open(node)?);
-        let mut findings = Findings { seen: ledger.seen, ..Findings::default() };
+        let mut findings = AuditResults { seen: ledger.seen, ..AuditResults::default() };
         for (page, verdicts) in ledger.verdicts.chunks(TAPS_PER_QUERY).enumerate() {
             let [from_us, to_us] = [page, page + 1].map(|page| time_ms(page * TAPS_PER_QUERY) * 1000);
             let sql = "SELECT date_time, accept FROM card_events WHERE date_time >= ? AND date_time < ?";
@@ -184,7 +184,7 @@ struct Gate {
     per_second: f64,
     cards: i32,
     ledger: Arc<Mutex<Ledger>>,
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
 }
 
 impl Gate {
@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn what_is_lost_changed_or_made_twice_is_found() {
         let is_sound = |verdict, rows: &[i8]| {
-            let mut findings = Findings::default();
+            let mut findings = AuditResults::default();
             findings.seen.acknowledged = u64::from(matches!(verdict, Verdict::Decision(_)));
             findings.add(verdict, rows);
             findings.is_sound()

@@ -11,7 +11,7 @@ use std::{
 };
 use tempfile::TempDir;
 use tollgate::{
-    backup::{Moment, archive::Archive, restore::Restorable, target},
+    backup::{PointInTime, archive::Archive, restore::Restorable, target},
     config::S3Config,
     os::clock,
 };
@@ -173,7 +173,7 @@ fn the_command_is_killed_at_each_step(store: &Store) {
         assert!(is_over.is_some() && [before, rows].contains(&restored), "step {step}: {restored} rows");
         was_listed.push(restored == rows);
         if step == 1 {
-            let until = Moment(first_us).to_string();
+            let until = PointInTime(first_us).to_string();
             let restore = ["restore", "--from", place, "--data-dir", "first", "--until", &until];
             assert!(programs::run(&mut store.command(&server, &restore)).contains(": 1 rows in 1 tables"));
         }

@@ -10,7 +10,7 @@ use std::{
     },
     thread::JoinHandle,
 };
-use tollgate::tools::client::{Answer, Pipeline, Reply};
+use tollgate::tools::client::{CallResponse, Pipeline, Reply};
 use tollgate_schema::value::Value;
 
 const WINDOW: u32 = 64;
@@ -47,7 +47,7 @@ impl<'a> Load<'a> {
             move |tag: Tag, reply: Reply<'_>| {
                 let Some(response) = reply.response else { return };
                 let mut noted = noted.lock().unwrap_or_else(PoisonError::into_inner);
-                let answer = Answer::of(&response).expect("a reply that can be read");
+                let answer = CallResponse::of(&response).expect("a reply that can be read");
                 if let Some(wrong) = wrong(&answer) {
                     noted.wrong.push(wrong);
                 }
@@ -122,7 +122,7 @@ fn make(
 }
 
 /// What is wrong with an answer: every tap here is to be accepted, every recharge to be done.
-fn wrong(answer: &Answer) -> Option<String> {
+fn wrong(answer: &CallResponse) -> Option<String> {
     let table = answer.tables.first();
     let first = table.and_then(|table| table.rows.first()).and_then(|row| row.first());
     match first {

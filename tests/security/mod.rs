@@ -22,7 +22,7 @@ use std::{
     process::{Output, Stdio},
 };
 use tollgate::{
-    tools::client::{Answer, Connection, Credentials},
+    tools::client::{CallResponse, Connection, Credentials},
     wire::kafka::protocol::{
         ErrorCode, Request, Response,
         fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
@@ -33,7 +33,7 @@ use tollgate::{
 };
 use tollgate_schema::value::Value;
 
-fn sql(connection: &mut Connection, text: &str) -> Answer {
+fn sql(connection: &mut Connection, text: &str) -> CallResponse {
     connection.call("@AdHoc", &[Value::Varchar(text.to_string())]).unwrap()
 }
 

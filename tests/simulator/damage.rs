@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 use tollgate_cluster::{
-    disk::{Disk, FaultyDisk, Keep},
+    disk::{Disk, FaultyDisk, CrashRetention},
     snapshot::{self, SnapshotWriter},
 };
 use tollgate_engine::call::{PartitionId, Target};
@@ -104,7 +104,7 @@ impl Bench {
     }
 
     fn power_cut(&mut self) {
-        self.member.crash(Keep::Durable, 1);
+        self.member.crash(CrashRetention::Durable, 1);
     }
 
     fn work(&mut self, calls: i64) {

@@ -22,7 +22,7 @@ use tollgate::{
 };
 use tollgate_cluster::{
     consensus::{Actions, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, GROUP, LogEvent, MemberConfig, Now},
-    disk::{Disk, FaultyDisk, Keep},
+    disk::{Disk, FaultyDisk, CrashRetention},
     log::{self, LogBatch, LogConfig, LogError, LogWriter},
 };
 use tollgate_engine::{
@@ -30,7 +30,7 @@ use tollgate_engine::{
     engine::{Engine, Freshness},
     failure::FailedCall,
     high_watermarks::HighWatermarks,
-    partition::{FrozenAt, Publish},
+    partition::{PositionedSnapshot, Publish},
 };
 use tollgate_procedures::Registry;
 use tollgate_schema::{
@@ -99,7 +99,7 @@ pub(super) struct Member {
 
 /// Views that wait for a thread that reads them.
 #[derive(Default)]
-struct Views(Arc<Mutex<Vec<FrozenAt>>>);
+struct Views(Arc<Mutex<Vec<PositionedSnapshot>>>);
 
 impl Views {
     fn publish(&self) -> Publish {
@@ -107,7 +107,7 @@ impl Views {
         Arc::new(move |view| views.lock().expect("one thread").push(view))
     }
 
-    fn take(&self) -> Vec<FrozenAt> {
+    fn take(&self) -> Vec<PositionedSnapshot> {
         std::mem::take(&mut *self.0.lock().expect("one thread"))
     }
 }
@@ -216,7 +216,7 @@ impl Member {
     }
 
     /// The process dies; the disk keeps what `keep` says of what was not synced.
-    pub(super) fn crash(&mut self, keep: Keep, seed: u64) {
+    pub(super) fn crash(&mut self, keep: CrashRetention, seed: u64) {
         self.up = None;
         self.life += 1;
         self.disk = self.disk.after_crash(keep, seed);

@@ -2,7 +2,7 @@
 //! changes.
 
 use std::sync::Arc;
-use tollgate_engine::call::{Batch, Call, Form, ReplySink, Target};
+use tollgate_engine::call::{Batch, Call, PayloadKind, ReplySink, Target};
 use tollgate_procedures::{Abort, MultiTx, Procedure, Registry, Tx};
 use tollgate_schema::{
     codec::ParamWriter, ddl, dynamic, record::decode_row, store::Store, typed::Access, value::Value,
@@ -162,7 +162,7 @@ pub(super) fn batch(
         handle: number,
         procedure: registry.find(name).expect("registered"),
         target,
-        form: Form::Parameters,
+        form: PayloadKind::Parameters,
         parameters,
         identity,
     };

@@ -20,7 +20,7 @@ use std::{
 };
 use tollgate_cluster::{
     consensus::{FOUNDER, Frame, LogEvent, SnapshotOffer, TICK_MS},
-    disk::Keep as KeepOnDisk,
+    disk::CrashRetention as KeepOnDisk,
     replica::CommittedEntry,
 };
 use tollgate_engine::{call::Target, expiry::Retention};

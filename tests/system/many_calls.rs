@@ -2,7 +2,7 @@
 
 use super::{RawConnection, Server, render};
 use expect_test::expect;
-use tollgate::{tools::client::Answer, wire::volt::invocation::Invocation};
+use tollgate::{tools::client::CallResponse, wire::volt::invocation::Invocation};
 use tollgate_schema::{
     codec::{ParamWriter, TableHeader, TableWriter},
     types::{Type, VARCHAR_DEFAULT},
@@ -16,7 +16,7 @@ fn raw(server: &Server) -> RawConnection {
 }
 
 /// Calls as clients call every partition: named, and with the same integer in front.
-fn call_partition(connection: &mut RawConnection, name: &str, partition: i32, more: &[Value]) -> Answer {
+fn call_partition(connection: &mut RawConnection, name: &str, partition: i32, more: &[Value]) -> CallResponse {
     let mut params = Vec::new();
     let mut writer = ParamWriter::new(&mut params);
     writer.put_i32(7);
@@ -75,7 +75,7 @@ fn a_key_that_belongs_elsewhere_gives_way_to_one_of_the_partition() {
 }
 
 /// A batch call with these rows of (card, name).
-fn batch(name: &str, rows: &[(Option<i32>, &str)], connection: &mut RawConnection) -> Answer {
+fn batch(name: &str, rows: &[(Option<i32>, &str)], connection: &mut RawConnection) -> CallResponse {
     let header = TableHeader::new([
         ("A", Type::Integer),
         ("B", VARCHAR_DEFAULT),

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tollgate::{
     config::Config,
     server::Node,
-    tools::client::{Answer, Connection},
+    tools::client::{CallResponse, Connection},
     wire::volt::invocation::Invocation,
 };
 use tollgate_procedures::{Abort, Procedure, Registry, Tx};
@@ -68,11 +68,11 @@ impl Server {
         open(self.node.as_ref().expect("the node runs"))
     }
 
-    fn call(&mut self, procedure: &str, parameters: &[Value]) -> Answer {
+    fn call(&mut self, procedure: &str, parameters: &[Value]) -> CallResponse {
         self.connection.call(procedure, parameters).expect("the server answers")
     }
 
-    fn call_texts(&mut self, procedure: &str, parameters: &[&str]) -> Answer {
+    fn call_texts(&mut self, procedure: &str, parameters: &[&str]) -> CallResponse {
         let values: Vec<_> = parameters.iter().map(|text| Value::Varchar((*text).to_string())).collect();
         self.call(procedure, &values)
     }
@@ -109,7 +109,7 @@ fn open(node: &Node) -> Connection {
 }
 
 /// Status and text of a failure; of a success each table, a line for its columns and one for each row.
-fn render(answer: &Answer) -> String {
+fn render(answer: &CallResponse) -> String {
     if !answer.is_success() {
         return format!("{}: {}\n", answer.status.name(), answer.status_text);
     }

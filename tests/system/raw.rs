@@ -6,7 +6,7 @@ use std::{
     net::{SocketAddr, TcpStream},
 };
 use tollgate::{
-    tools::client::Answer,
+    tools::client::CallResponse,
     wire::volt::{invocation::Invocation, login::LoginRequest},
 };
 use tollgate_schema::codec::{
@@ -38,13 +38,13 @@ impl RawConnection {
     }
 
     /// The next response, with its handle.
-    pub(crate) fn receive(&mut self) -> (i64, Answer) {
+    pub(crate) fn receive(&mut self) -> (i64, CallResponse) {
         let body = self.frame();
         let response = Response::read(&body).expect("a response");
-        (response.handle, Answer::of(&response).expect("tables that read back"))
+        (response.handle, CallResponse::of(&response).expect("tables that read back"))
     }
 
-    pub(crate) fn call(&mut self, call: &Invocation<'_>) -> Answer {
+    pub(crate) fn call(&mut self, call: &Invocation<'_>) -> CallResponse {
         self.send(call);
         let (handle, answer) = self.receive();
         assert_eq!(handle, call.handle);

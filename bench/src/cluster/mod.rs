@@ -18,7 +18,7 @@ use crate::median::middle;
 use crate::node::history::{self, History};
 use crate::transit::stream::TapStream;
 use crate::{clock, machine};
-use trio::Trio;
+use trio::LocalCluster;
 
 const LATENCY_RATE: f64 = 10_000.0;
 /// About one call for each partition each millisecond.
@@ -64,7 +64,7 @@ pub(crate) fn run(plan: &Plan, options: &Options) -> anyhow::Result<Vec<Figure>>
     run.restarts(&mut trio)?;
     drop((single, trio));
     run.cut_cables(options)?;
-    run.idle(&Trio::start(&Options { partitions: Some(16), ..options.clone() })?)?;
+    run.idle(&LocalCluster::start(&Options { partitions: Some(16), ..options.clone() })?)?;
     Ok(run.figures)
 }
 
@@ -102,11 +102,11 @@ impl Run<'_> {
 
     /// Fills a single node, then three, and adds their ratio. A shared host changes its speed within a
     /// minute, so one pair says little.
-    fn pair(&mut self, options: &Options, ratios: &mut Vec<f64>) -> anyhow::Result<(Tollgate, Trio)> {
+    fn pair(&mut self, options: &Options, ratios: &mut Vec<f64>) -> anyhow::Result<(Tollgate, LocalCluster)> {
         let name = |nodes| format!("{nodes}, run {}", ratios.len() + 1);
         let mut single = [Tollgate::start(options, "sync", Purpose::Speed)?];
         let single_rate = self.fill(&name("one node"), &mut single, 0)?;
-        let mut trio = Trio::start(options)?;
+        let mut trio = LocalCluster::start(options)?;
         let leader = trio.leader()?;
         let rate = self.fill(&name("three nodes"), &mut trio.nodes, leader)?;
         ratios.push(rate / single_rate);
@@ -188,7 +188,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn latencies(&mut self, trio: &Trio) -> anyhow::Result<()> {
+    fn latencies(&mut self, trio: &LocalCluster) -> anyhow::Result<()> {
         self.latency("three nodes", &trio.nodes[trio.leader()?])?;
         self.latency("through a follower", &trio.nodes[(trio.leader()? + 1) % 3])?;
         for (whose, offset) in [("the leader", 0), ("a follower", 1)] {
@@ -200,7 +200,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn over_all_partitions(&mut self, trio: &Trio) -> anyhow::Result<()> {
+    fn over_all_partitions(&mut self, trio: &LocalCluster) -> anyhow::Result<()> {
         const TAPS_RATE: f64 = 100_000.0;
         let (leader, seconds) = (&trio.nodes[trio.leader()?], self.plan.seconds);
         leader.sql(TRANSFER)?;
@@ -214,7 +214,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn silences(&mut self, trio: &mut Trio) -> anyhow::Result<()> {
+    fn silences(&mut self, trio: &mut LocalCluster) -> anyhow::Result<()> {
         let Plan { kills, stall_seconds, .. } = *self.plan;
         self.silence("SIGSTOP of the leader", kills.div_ceil(5), trio, |trio, leader| {
             trio.nodes[leader].signal(libc::SIGSTOP);
@@ -243,7 +243,7 @@ impl Run<'_> {
 
     /// In a cluster of its own, which has the cards and no history.
     fn cut_cables(&mut self, options: &Options) -> anyhow::Result<()> {
-        let (mut trio, cables) = Trio::start_with_cables(options)?;
+        let (mut trio, cables) = LocalCluster::start_with_cables(options)?;
         let leader = trio.leader()?;
         trio.nodes[leader].load(self.plan.history.population)?;
         machine::settle()?;
@@ -261,8 +261,8 @@ impl Run<'_> {
         &mut self,
         name: &str,
         times: usize,
-        trio: &mut Trio,
-        fault: impl Fn(&mut Trio, usize) -> anyhow::Result<()> + Sync,
+        trio: &mut LocalCluster,
+        fault: impl Fn(&mut LocalCluster, usize) -> anyhow::Result<()> + Sync,
     ) -> anyhow::Result<()> {
         let mut silences_ms = Vec::new();
         for time in 0..times {
@@ -282,7 +282,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn idle(&mut self, trio: &Trio) -> anyhow::Result<()> {
+    fn idle(&mut self, trio: &LocalCluster) -> anyhow::Result<()> {
         trio.leader()?;
         // Spare segments and memory are made ready first.
         clock::pause(Duration::from_secs_f64(self.plan.seconds));

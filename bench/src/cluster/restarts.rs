@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::{Run, trio::Trio};
+use super::{Run, trio::LocalCluster};
 use crate::contenders::{Contender, tollgate::Tollgate};
 use crate::node::history;
 use crate::{clock, machine};
@@ -16,7 +16,7 @@ type Ending = fn(&mut Tollgate) -> anyhow::Result<()>;
 
 impl Run<'_> {
     /// `trio` has just been given its history.
-    pub(super) fn restarts(&mut self, trio: &mut Trio) -> anyhow::Result<()> {
+    pub(super) fn restarts(&mut self, trio: &mut LocalCluster) -> anyhow::Result<()> {
         // More and more cards are empty, and their alerts cost time. So the nodes can't keep the rate at
         // which they were filled, and half of that would be more than half load.
         let taps = self.plan.history.taps.div_ceil(HISTORY_PER_FULL_LOAD);
@@ -44,7 +44,7 @@ impl Run<'_> {
     }
 
     /// Drops `freed` while taps go to the leader, and only waits then.
-    fn wait_after(&mut self, name: &str, trio: &Trio, rate: f64, freed: impl Send) -> anyhow::Result<()> {
+    fn wait_after(&mut self, name: &str, trio: &LocalCluster, rate: f64, freed: impl Send) -> anyhow::Result<()> {
         machine::settle()?;
         let (through, seconds) = (history::connections(&trio.nodes[trio.leader()?])?, self.plan.seconds);
         let wait = || {
@@ -59,7 +59,7 @@ impl Run<'_> {
     fn restart(
         &mut self,
         name: &str,
-        trio: &mut Trio,
+        trio: &mut LocalCluster,
         [victim, called]: [usize; 2],
         rate: f64,
         end: Ending,

@@ -16,27 +16,27 @@ use crate::contenders::tollgate::{Purpose, START_LIMIT, Tollgate};
 use crate::node::http;
 use tollgate_testkit::cables::{self, Cables};
 
-pub(super) struct Trio {
+pub(super) struct LocalCluster {
     pub(super) nodes: Vec<Tollgate>,
     /// By node; see slow_disk.c.
     sync_delays: Vec<File>,
     _directory: TempDir,
 }
 
-impl Trio {
-    pub(super) fn start(options: &Options) -> anyhow::Result<Trio> {
-        Trio::start_at(options, &peers_ports()?, "127.0.0.1")
+impl LocalCluster {
+    pub(super) fn start(options: &Options) -> anyhow::Result<LocalCluster> {
+        LocalCluster::start_at(options, &peers_ports()?, "127.0.0.1")
     }
 
     /// The nodes reach each other through threads of this process, which takes time: not for latencies.
-    pub(super) fn start_with_cables(options: &Options) -> anyhow::Result<(Trio, Arc<Cables>)> {
+    pub(super) fn start_with_cables(options: &Options) -> anyhow::Result<(LocalCluster, Arc<Cables>)> {
         let ports = peers_ports()?;
         let cables = Cables::to(&ports);
-        Ok((Trio::start_at(options, &ports, cables::HOST)?, cables))
+        Ok((LocalCluster::start_at(options, &ports, cables::HOST)?, cables))
     }
 
     /// The nodes listen for each other at those ports, and look for them at that host.
-    fn start_at(options: &Options, ports: &[SocketAddr], host: &str) -> anyhow::Result<Trio> {
+    fn start_at(options: &Options, ports: &[SocketAddr], host: &str) -> anyhow::Result<LocalCluster> {
         let directory = tempfile::tempdir()?;
         let (source, library) = (directory.path().join("slow_disk.c"), directory.path().join("slow_disk.so"));
         std::fs::write(&source, include_str!("slow_disk.c"))?;
@@ -60,7 +60,7 @@ impl Trio {
             node.restart()?;
             nodes.push(node);
         }
-        Ok(Trio { nodes, sync_delays, _directory: directory })
+        Ok(LocalCluster { nodes, sync_delays, _directory: directory })
     }
 
     /// Waits until all three keep up, and says which one leads.

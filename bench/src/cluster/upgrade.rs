@@ -3,7 +3,7 @@
 
 use std::{path::Path, time::Duration};
 
-use super::trio::Trio;
+use super::trio::LocalCluster;
 use super::{Figure, Plan, Run, table};
 use crate::clock;
 use crate::contenders::Options;
@@ -33,7 +33,7 @@ fn upgrade(place: &str, history: History, rate: f64, options: &Options) -> anyho
     let stream = TapStream::new(history.seed, history.population);
     let plan = Plan { history, seconds: READY_FOR.as_secs_f64(), kills: 0, stall_seconds: 0.0 };
     let mut run = Run { plan: &plan, stream, figures: Vec::new() };
-    let mut trio = Trio::start(options)?;
+    let mut trio = LocalCluster::start(options)?;
     let leader = trio.leader()?;
     run.fill(place, &mut trio.nodes, leader)?;
     // docs/UPGRADE.md advises it.

@@ -38,12 +38,12 @@ struct KnownCard {
 }
 
 /// Judges taps one after the other, keeping every card's whole history.
-pub(crate) struct Judge {
+pub(crate) struct ReferenceModel {
     population: Population,
     known: BTreeMap<i32, KnownCard>,
 }
 
-impl Judge {
+impl ReferenceModel {
     pub(crate) fn new(population: Population) -> Self {
         Self { population, known: BTreeMap::new() }
     }
@@ -119,7 +119,7 @@ mod tests {
     const SMALL: Population = Population { cards: 60 };
 
     fn check(taps: &[(i64, i32)], expected: Outcome) {
-        let mut judge = Judge::new(SMALL);
+        let mut judge = ReferenceModel::new(SMALL);
         let mut last = Outcome::Failed;
         for (offset_ms, station_id) in taps {
             let tap = Tap { card_id: 1, time_ms: FIRST_TAP_MS + offset_ms, station_id: *station_id };
@@ -151,7 +151,7 @@ mod tests {
     fn the_verification_stream_makes_everything_happen() {
         let population = Population { cards: 60 };
         let mut stream = VerificationStream::new(1, population);
-        let mut judge = Judge::new(population);
+        let mut judge = ReferenceModel::new(population);
         let mut texts: BTreeMap<String, u32> = BTreeMap::new();
         for _ in 0..10 * VERIFICATION_CARDS {
             let (outcome, message) = judge.judge(&stream.next_tap());

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{BadCopy, Consensus, Digest, Frame};
+use super::{InvalidReplica, Consensus, Digest, Frame};
 
 #[derive(Default)]
 pub(super) struct Digests {
@@ -15,12 +15,12 @@ pub(super) struct Digests {
 
 impl Consensus {
     /// Takes a digest of this node's own rows.
-    pub fn publish_digest(&mut self, digest: Digest) -> Result<(), BadCopy> {
+    pub fn publish_digest(&mut self, digest: Digest) -> Result<(), InvalidReplica> {
         self.broadcast(&Frame::Digest(digest.clone()));
         self.compare(self.replica.member(), digest)
     }
 
-    pub(super) fn compare(&mut self, from: u64, digest: Digest) -> Result<(), BadCopy> {
+    pub(super) fn compare(&mut self, from: u64, digest: Digest) -> Result<(), InvalidReplica> {
         let Digest { partition, index, .. } = digest;
         let Digests { last, confirmed_index } = &mut self.digests;
         last.insert((partition, from), digest);
@@ -33,7 +33,7 @@ impl Consensus {
         if let Some((table, _)) =
             tables.find(|table| own.tables.contains(table) != agreed.tables.contains(table))
         {
-            return Err(BadCopy::Differs { partition, index, table: table.clone() });
+            return Err(InvalidReplica::Differs { partition, index, table: table.clone() });
         }
         *confirmed_index = index.max(*confirmed_index);
         Ok(())

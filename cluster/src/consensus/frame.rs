@@ -14,7 +14,7 @@ pub enum Frame {
     /// Raft's own.
     Raft(RaftMessage),
     /// How the sender is.
-    Beat(Beat),
+    Beat(Heartbeat),
     /// What the sender's copy of a partition held at a position.
     Digest(Digest),
 }
@@ -42,7 +42,7 @@ pub struct Scrub {
 /// How a member is, told to all others ten times a second. Fields that a version does not know are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Beat {
+pub struct Heartbeat {
     /// Its clock, in microseconds since 1970.
     pub wall_us: i64,
     /// The last entry that it knows to be committed; 0 of a node that asks to join.
@@ -60,7 +60,7 @@ pub struct Beat {
     /// The recent peak delay of each [`Component`](super::Component).
     pub peak_delays_ms: Vec<u64>,
     /// Why it should not lead.
-    pub impediment: Option<Impediment>,
+    pub impediment: Option<Ineligibility>,
     /// It ignores a jump of its system clock. It can lead, but would not expire anything.
     pub has_clock_jumped: bool,
     /// What its operators should know.
@@ -73,10 +73,10 @@ pub struct Beat {
     pub scrub: Scrub,
 }
 
-impl Beat {
+impl Heartbeat {
     /// Returns the impediment to show to operators, which includes a clock jump.
-    pub(super) fn reported_impediment(&self) -> Option<Impediment> {
-        self.impediment.or(self.has_clock_jumped.then_some(Impediment::Clock))
+    pub(super) fn reported_impediment(&self) -> Option<Ineligibility> {
+        self.impediment.or(self.has_clock_jumped.then_some(Ineligibility::Clock))
     }
 }
 
@@ -91,7 +91,7 @@ pub struct Pause {
 /// Why a member should not lead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Impediment {
+pub enum Ineligibility {
     /// Its log has not answered for an election timeout.
     #[error("its disk stands still")]
     Disk,

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Beat, ChangeRefusal, Component, Consensus, Impediment, LogEvent, Now, TICK_MS, Tenure};
+use super::{Heartbeat, MembershipError, Component, Consensus, Ineligibility, LogEvent, Now, TICK_MS, LeaderEpoch};
 
 /// Clocks may differ by so much.
 const CLOCK_OFFSET_MAX_US: u64 = 500_000;
@@ -38,11 +38,11 @@ pub struct LeaderChange {
 #[derive(Default)]
 pub(super) struct LeadershipState {
     /// The one that the partitions were told of, and its term as long as it is not given up.
-    tenure: Option<Tenure>,
+    tenure: Option<LeaderEpoch>,
     tenure_term: Option<u64>,
     tenures: u64,
     /// The latest one in which calls were accepted.
-    serving_tenure: Option<Tenure>,
+    serving_tenure: Option<LeaderEpoch>,
     commit_wait_ticks: u64,
     has_commit_timed_out: bool,
     clock_off_ticks: u64,
@@ -67,13 +67,13 @@ impl LeadershipState {
 }
 
 impl Consensus {
-    pub(super) fn impediment(&self) -> Option<Impediment> {
+    pub(super) fn impediment(&self) -> Option<Ineligibility> {
         let state = &self.leadership;
         let all = [
-            (state.clock_off_ticks >= CLOCK_OFF_TICKS, Impediment::Clock),
-            (state.is_drained, Impediment::Drain),
-            (state.is_short_of_space, Impediment::Space),
-            (self.exceeds_limit(Component::Log), Impediment::Disk),
+            (state.clock_off_ticks >= CLOCK_OFF_TICKS, Ineligibility::Clock),
+            (state.is_drained, Ineligibility::Drain),
+            (state.is_short_of_space, Ineligibility::Space),
+            (self.exceeds_limit(Component::Log), Ineligibility::Disk),
         ];
         all.into_iter().find_map(|(is_there, impediment)| is_there.then_some(impediment))
     }
@@ -84,7 +84,7 @@ impl Consensus {
 
     /// The tenure, while this node may run calls.
     #[must_use]
-    pub fn tenure(&self) -> Option<Tenure> {
+    pub fn tenure(&self) -> Option<LeaderEpoch> {
         let state = &self.leadership;
         state.tenure.filter(|_| state.tenure_term == Some(self.replica.term()) && self.may_lead())
     }
@@ -118,17 +118,17 @@ impl Consensus {
     }
 
     /// The voter that could take over at once: the one that is `wanted`, or the best.
-    pub fn successor(&self, wanted: Option<u64>) -> Result<u64, ChangeRefusal> {
+    pub fn successor(&self, wanted: Option<u64>) -> Result<u64, MembershipError> {
         if !self.replica.is_leader() {
-            return Err(ChangeRefusal::NotLeader);
+            return Err(MembershipError::NotLeader);
         }
         let is_eligible =
-            |member, beat: &Beat| wanted.is_none_or(|wanted| wanted == member) && beat.impediment.is_none();
-        self.best_follower(is_eligible).ok_or(ChangeRefusal::NoSuccessor)
+            |member, beat: &Heartbeat| wanted.is_none_or(|wanted| wanted == member) && beat.impediment.is_none();
+        self.best_follower(is_eligible).ok_or(MembershipError::NoSuccessor)
     }
 
     /// Returns the eligible voter that could take over immediately, preferring one without problems.
-    pub(super) fn best_follower(&self, is_eligible: impl Fn(u64, &Beat) -> bool) -> Option<u64> {
+    pub(super) fn best_follower(&self, is_eligible: impl Fn(u64, &Heartbeat) -> bool) -> Option<u64> {
         // A disk that stands still with this one's, as on shared storage, is no better.
         let is_stalled = self.exceeds_limit(Component::Log);
         let needed_index = if is_stalled { self.replica.durable_index() + 1 } else { 0 };
@@ -140,7 +140,7 @@ impl Consensus {
                 && is_eligible(peer.member, beat(peer.member))
                 && peer.matched >= self.commits.oldest().max(needed_index)
         });
-        let health = |beat: &Beat| (beat.impediment.is_none(), beat.warnings.is_empty());
+        let health = |beat: &Heartbeat| (beat.impediment.is_none(), beat.warnings.is_empty());
         able.max_by_key(|peer| (health(beat(peer.member)), peer.matched)).map(|peer| peer.member)
     }
 
@@ -197,7 +197,7 @@ impl Consensus {
         if self.replica.is_leader() && !self.replica.members().has_voter(self.replica.member()) {
             self.replica.forget_leader();
         }
-        let wants_to_leave = self.impediment().is_some_and(|impediment| impediment != Impediment::Disk);
+        let wants_to_leave = self.impediment().is_some_and(|impediment| impediment != Ineligibility::Disk);
         let any_successor = || wants_to_leave.then(|| self.successor(None).ok()).flatten();
         if self.ticks >= self.leadership.next_handover_tick
             && let Some(successor) = self.healthier_successor().or_else(any_successor)
@@ -326,7 +326,7 @@ impl Consensus {
             return;
         }
         self.leadership.tenures += 1;
-        let tenure = Tenure(self.leadership.tenures);
+        let tenure = LeaderEpoch(self.leadership.tenures);
         self.leadership.tenure = Some(tenure);
         self.leadership.tenure_term = Some(self.replica.term());
         self.note_step(|change| &mut change.committed_ms);
@@ -350,7 +350,7 @@ impl Consensus {
             return self
                 .begin_change(format!("{} truncated its log and needed a new term", self.name_of(from)), 0);
         }
-        let cause = |beat: &Beat| {
+        let cause = |beat: &Heartbeat| {
             beat.reported_impediment().map(|it| it.to_string()).or_else(|| beat.progress_problem())
         };
         let why = self.peers.get(&from).and_then(|peer| cause(&peer.beat));

@@ -12,7 +12,7 @@ const MEMBERS_MAX: usize = 9;
 
 /// Why the leader or the members stay as they are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum ChangeRefusal {
+pub enum MembershipError {
     /// Only the leader decides it.
     #[error("this node does not lead; please try again")]
     NotLeader,
@@ -40,28 +40,28 @@ pub enum ChangeRefusal {
 pub fn check_removal<'a>(
     nodes: impl IntoIterator<Item = &'a MemberView>,
     member: u64,
-) -> Result<(), ChangeRefusal> {
+) -> Result<(), MembershipError> {
     let rest = nodes.into_iter().filter(|node| node.role.is_voter() && node.member != member);
     let (alive, silent): (Vec<_>, Vec<_>) = rest.partition(|node| node.is_alive);
     match (alive.len(), silent.len()) {
-        (0, 0) => Err(ChangeRefusal::LastVoter),
-        (alive, silent) if alive <= silent => Err(ChangeRefusal::NoMajority),
+        (0, 0) => Err(MembershipError::LastVoter),
+        (alive, silent) if alive <= silent => Err(MembershipError::NoMajority),
         _ => Ok(()),
     }
 }
 
 impl Consensus {
     /// Proposes that a member leaves.
-    pub fn remove(&mut self, member: u64) -> Result<(), ChangeRefusal> {
-        self.tenure().ok_or(ChangeRefusal::NotLeader)?;
+    pub fn remove(&mut self, member: u64) -> Result<(), MembershipError> {
+        self.tenure().ok_or(MembershipError::NotLeader)?;
         if member == self.replica.member() {
-            return Err(ChangeRefusal::IsLeader);
+            return Err(MembershipError::IsLeader);
         }
         check_removal(&self.view().members, member)?;
         self.replica
             .propose_members(&[MemberChange::Remove(member)])
             .map(drop)
-            .map_err(|_| ChangeRefusal::Busy)
+            .map_err(|_| MembershipError::Busy)
     }
 
     pub(super) fn change_members(&mut self) {

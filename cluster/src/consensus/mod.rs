@@ -38,12 +38,12 @@ use crate::replica::{
 };
 use peer::{Peer, RecentCommits};
 
-pub use copy::CopyAge;
-pub use frame::{Beat, Digest, Frame, FrameError, Impediment, LogStatus, Pause, Scrub};
+pub use copy::Staleness;
+pub use frame::{Heartbeat, Digest, Frame, FrameError, Ineligibility, LogStatus, Pause, Scrub};
 pub use leadership::LeaderChange;
-pub use members::{ChangeRefusal, check_removal};
+pub use members::{MembershipError, check_removal};
 pub use progress::{Component, Outage, PROGRESS_CHECK_MS};
-pub use scrub::ScrubDebtor;
+pub use scrub::UnscrubbedMember;
 pub use view::{ClusterView, MemberView, Role};
 
 /// The raft group of all partitions. The numbers below it were those of single partitions in the first
@@ -59,7 +59,7 @@ pub const DEFAULT_ELECTION_TIMEOUT_MS: u64 = 500;
 
 /// A time in which this node may run calls. One term can have several: a handover that fails ends one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Tenure(pub u64);
+pub struct LeaderEpoch(pub u64);
 
 /// What the partitions have to hear of, in this order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub enum LogEvent {
     /// The next entry is committed.
     Commit(CommittedEntry),
     /// This node leads, and the events before this one had every entry of its log.
-    TenureStart(Tenure),
+    TenureStart(LeaderEpoch),
     /// What was proposed may still be committed; nothing more is taken.
     TenureEnd,
     /// This node still led when it was asked for the proof with this number, and for all before it.
@@ -76,7 +76,7 @@ pub enum LogEvent {
 
 /// The answer to whoever asks for proof that this node still leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProofRequest {
+pub enum ReadIndexRequest {
     /// No other member could lead.
     Needless,
     /// [`LogEvent::Proof`] comes with this number, unless the tenure ends first.
@@ -87,9 +87,9 @@ pub enum ProofRequest {
 /// done.
 pub trait ReplicatedLog {
     /// Appends an entry. It is committed at that position or never.
-    fn propose(&mut self, tenure: Tenure, data: Bytes) -> Option<Position>;
+    fn propose(&mut self, tenure: LeaderEpoch, data: Bytes) -> Option<Position>;
     /// Asks for proof that no other node has taken over, without an entry.
-    fn prove(&mut self, tenure: Tenure) -> Option<ProofRequest>;
+    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexRequest>;
 }
 
 /// What a node is to do. The caller empties the lists.
@@ -125,7 +125,7 @@ pub struct Now {
 
 /// Why this node's copy must not be used any more.
 #[derive(Debug, Error, PartialEq, Eq)]
-pub enum BadCopy {
+pub enum InvalidReplica {
     /// See [`MessageError::LostEntries`] and [`MessageError::ReplacedEntry`].
     #[error(transparent)]
     LostEntries(MessageError),
@@ -187,7 +187,7 @@ pub struct Consensus {
     /// By what they are about.
     warnings: BTreeMap<&'static str, String>,
     commits: RecentCommits,
-    leader_beats: copy::LeaderBeats,
+    leader_beats: copy::LeaderHeartbeats,
     leadership: leadership::LeadershipState,
     snapshots: snapshots::SnapshotRetention,
     digests: digests::Digests,
@@ -234,7 +234,7 @@ impl Consensus {
             scrub: Scrub::default(),
             warnings: BTreeMap::new(),
             commits: RecentCommits::at(recovered_index),
-            leader_beats: copy::LeaderBeats::default(),
+            leader_beats: copy::LeaderHeartbeats::default(),
             leadership: leadership::LeadershipState::default(),
             digests: digests::Digests::default(),
         })
@@ -259,7 +259,7 @@ impl Consensus {
     }
 
     /// Takes a frame of a node that was introduced.
-    pub fn receive(&mut self, from: u64, frame: Frame) -> Result<(), BadCopy> {
+    pub fn receive(&mut self, from: u64, frame: Frame) -> Result<(), InvalidReplica> {
         if let Frame::Beat(beat) = &frame {
             self.note_beat(from, beat);
             self.assist_recovery(beat);
@@ -293,7 +293,7 @@ impl Consensus {
         Ok(())
     }
 
-    fn step(&mut self, message: RaftMessage) -> Result<(), BadCopy> {
+    fn step(&mut self, message: RaftMessage) -> Result<(), InvalidReplica> {
         if self.intercept_for_recovery(&message) {
             return Ok(());
         }
@@ -302,7 +302,7 @@ impl Consensus {
         }
         match self.replica.step(message) {
             Err(error @ (MessageError::LostEntries { .. } | MessageError::ReplacedEntry { .. })) => {
-                return Err(BadCopy::LostEntries(error));
+                return Err(InvalidReplica::LostEntries(error));
             }
             Err(error) => tracing::warn!("{error}"),
             Ok(()) => {}
@@ -349,9 +349,9 @@ impl Consensus {
         self.broadcast(&Frame::Beat(self.beat()));
     }
 
-    fn beat(&self) -> Beat {
+    fn beat(&self) -> Heartbeat {
         let problem = self.progress_problem().map(str::to_owned);
-        Beat {
+        Heartbeat {
             wall_us: self.now.wall_us,
             committed_index: self.replica.committed_index(),
             log: self.log_status(),
@@ -461,23 +461,23 @@ impl Consensus {
 }
 
 impl ReplicatedLog for Consensus {
-    fn propose(&mut self, tenure: Tenure, data: Bytes) -> Option<Position> {
+    fn propose(&mut self, tenure: LeaderEpoch, data: Bytes) -> Option<Position> {
         let is_taken = self.tenure() == Some(tenure);
         is_taken
             .then(|| self.replica.propose(data).expect("a voter that leads and hands nothing over takes it"))
     }
 
-    fn prove(&mut self, tenure: Tenure) -> Option<ProofRequest> {
+    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexRequest> {
         if self.tenure() != Some(tenure) {
             return None;
         }
         if self.replica.is_sole_voter() || PlantedBug::ReadWithoutProof.is_planted() {
-            return Some(ProofRequest::Needless);
+            return Some(ReadIndexRequest::Needless);
         }
         self.proofs += 1;
         self.replica
             .read_index(self.proofs)
             .expect("a tenure begins after an entry of its term is committed");
-        Some(ProofRequest::Number(self.proofs))
+        Some(ReadIndexRequest::Number(self.proofs))
     }
 }

@@ -1,12 +1,12 @@
 //! What a member knows of another one, from its beats and from the transport.
 
-use super::frame::Beat;
+use super::frame::Heartbeat;
 
 /// Another node of the cluster, or one that asks to join.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Peer {
     pub(super) name: String,
-    pub(super) beat: Beat,
+    pub(super) beat: Heartbeat,
     pub(super) commits: RecentCommits,
     /// The tick of its last beat.
     pub(super) heard_at: Option<u64>,
@@ -23,7 +23,7 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn hear(&mut self, beat: Beat, tick: u64, wall_us: i64) {
+    pub(super) fn hear(&mut self, beat: Heartbeat, tick: u64, wall_us: i64) {
         match self.is_alive(tick) {
             true => self.commits.note(beat.committed_index),
             false => self.commits = RecentCommits::at(beat.committed_index),

@@ -10,7 +10,7 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{Beat, Consensus, Impediment, TICK_MS};
+use super::{Heartbeat, Consensus, Ineligibility, TICK_MS};
 
 /// Interval between calls of [`Consensus::check_progress`].
 pub const PROGRESS_CHECK_MS: u64 = 250;
@@ -26,7 +26,7 @@ const PEAK_TICKS: u64 = 30_000 / TICK_MS;
 /// Lifetime of a peak that exceeded its limit on the leader: it may recur only under a leader's load.
 const LEADER_PEAK_TICKS: u64 = 600_000 / TICK_MS;
 
-/// A part of a node that requests depend on. The order is that of [`Beat::peak_delays_ms`]: only append.
+/// A part of a node that requests depend on. The order is that of [`Heartbeat::peak_delays_ms`]: only append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Component {
     /// The thread that serves the client ports.
@@ -134,7 +134,7 @@ impl Progress {
     }
 }
 
-impl Beat {
+impl Heartbeat {
     /// Returns the sender's [`Consensus::progress_problem`], which travels as a warning.
     pub(super) fn progress_problem(&self) -> Option<String> {
         let is_problem = |warning: &&String| Component::ALL.iter().any(|it| it.problem() == warning.as_str());
@@ -256,7 +256,7 @@ impl Consensus {
                     beat.peak_ms(component) <= delay_ms / 2 || delay_ms >= self.stall_timeout_max_ms();
                 // Even a full or drained node serves more than a blocked one.
                 let is_eligible =
-                    beat.impediment.is_none_or(|it| it != Impediment::Clock && self.is_blocked());
+                    beat.impediment.is_none_or(|it| it != Ineligibility::Clock && self.is_blocked());
                 let would_hand_back = component == Component::Scheduler
                     && beat.peak_ms(Component::Log) >= self.election_timeout_ms().max(2 * own_log_ms);
                 is_better && is_eligible && !would_hand_back
@@ -270,7 +270,7 @@ impl Consensus {
         let voters = &self.replica.members().voters;
         let healthy = voters.iter().filter_map(|voter| self.peers.get(voter)).filter(|peer| {
             peer.is_alive(self.ticks)
-                && matches!(peer.beat, Beat { impediment: None, is_applying: false, is_receiving: false, .. })
+                && matches!(peer.beat, Heartbeat { impediment: None, is_applying: false, is_receiving: false, .. })
         });
         healthy.count() > voters.len() / 2
     }
@@ -285,7 +285,7 @@ impl Consensus {
         let causes = [
             (beat.is_blocked, Outage::Stalled),
             (beat.members.is_empty() || beat.is_taking_over, Outage::NotServing),
-            (beat.impediment == Some(Impediment::Space), Outage::WritesRejected),
+            (beat.impediment == Some(Ineligibility::Space), Outage::WritesRejected),
             (self.is_paused(), Outage::Paused),
         ];
         causes.into_iter().find_map(|(applies, outage)| applies.then_some(outage))

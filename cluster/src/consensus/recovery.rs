@@ -5,7 +5,7 @@
 //! replication has passed it. A power cut can leave every member with a floor that no log reaches, so the
 //! floor is lowered when the other voters prove that no better log exists.
 
-use super::{Beat, Consensus, Frame, LogStatus};
+use super::{Heartbeat, Consensus, Frame, LogStatus};
 use crate::planted_bug::PlantedBug;
 use crate::replica::{Position, RaftMessage};
 
@@ -30,7 +30,7 @@ impl Consensus {
     }
 
     /// Adopts the term of a recovering member, which trusts only reports from after the term that it lost.
-    pub(super) fn assist_recovery(&mut self, beat: &Beat) {
+    pub(super) fn assist_recovery(&mut self, beat: &Heartbeat) {
         if let Some(log) = beat.log.filter(|log| log.is_recovering && self.replica.leader().is_none()) {
             self.replica.advance_term(log.term);
         }

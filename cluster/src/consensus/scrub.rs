@@ -6,7 +6,7 @@ use super::{Consensus, Scrub};
 
 /// A member whose files may still hold what was deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ScrubDebtor {
+pub struct UnscrubbedMember {
     /// What operators call it.
     pub name: String,
     /// It is alive, and knows what is wanted.
@@ -35,14 +35,14 @@ impl Consensus {
 
     /// The members that are not known to have scrubbed up to an index, this one included.
     #[must_use]
-    pub fn scrub_debtors(&self, index: u64) -> Vec<ScrubDebtor> {
+    pub fn scrub_debtors(&self, index: u64) -> Vec<UnscrubbedMember> {
         let debtor = |member| {
             let scrub = match self.peers.get(&member) {
                 _ if member == self.replica.member() => self.scrub,
                 peer => peer.map(|peer| peer.beat.scrub).unwrap_or_default(),
             };
             let is_at_work = self.is_alive(member) && scrub.wanted_index >= index;
-            (scrub.done_index < index).then(|| ScrubDebtor { name: self.name_of(member), is_at_work })
+            (scrub.done_index < index).then(|| UnscrubbedMember { name: self.name_of(member), is_at_work })
         };
         self.replica.members().all().into_iter().filter_map(debtor).collect()
     }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{BadCopy, Consensus, SnapshotOffer, TICK_MS};
+use super::{InvalidReplica, Consensus, SnapshotOffer, TICK_MS};
 use crate::log::{Membership, SnapshotMeta};
 use crate::replica::{RaftMessage, Replica};
 
@@ -112,7 +112,7 @@ impl Consensus {
         })
     }
 
-    pub(super) fn take_offer(&mut self, message: RaftMessage) -> Result<(), BadCopy> {
+    pub(super) fn take_offer(&mut self, message: RaftMessage) -> Result<(), InvalidReplica> {
         let index = message.snapshot().map_or(0, |(meta, _)| meta.index);
         if index <= self.replica.handed_out_index() {
             return self.step(message);
@@ -126,7 +126,7 @@ impl Consensus {
 
     /// The fetch is over. `is_complete`: every partition has a durable snapshot that reaches the offer's
     /// index, and will have its rows before it hears of the next event.
-    pub fn fetched(&mut self, is_complete: bool) -> Result<(), BadCopy> {
+    pub fn fetched(&mut self, is_complete: bool) -> Result<(), InvalidReplica> {
         self.snapshots.receiving.take().filter(|_| is_complete).map_or(Ok(()), |offer| self.step(offer))
     }
 

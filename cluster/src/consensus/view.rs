@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Consensus, Impediment};
+use super::{Consensus, Ineligibility};
 
 /// The cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct MemberView {
     /// The last entry that it knows to be committed.
     pub committed_index: u64,
     /// Why it should not lead.
-    pub impediment: Option<Impediment>,
+    pub impediment: Option<Ineligibility>,
     /// What its operators should know.
     pub warnings: Vec<String>,
     /// How far its clock is ahead of this node's.

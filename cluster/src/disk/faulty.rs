@@ -19,7 +19,7 @@ use image::{Image, NameChange};
 
 /// What a crash keeps of what was not synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Keep {
+pub enum CrashRetention {
     /// Nothing: exactly what was synced.
     Durable,
     /// Everything that was written.
@@ -53,7 +53,7 @@ fn power_cut() -> io::Error {
 }
 
 /// What an operation that changes something meets.
-enum Fate {
+enum OperationOutcome {
     Done,
     /// The power goes in the middle of it.
     Cut,
@@ -121,7 +121,7 @@ impl FaultyDisk {
     /// Another disk: what is found on this one after a power cut. This one stays as it is, so that many
     /// outcomes can be tried.
     #[must_use]
-    pub fn after_crash(&self, keep: Keep, seed: u64) -> Self {
+    pub fn after_crash(&self, keep: CrashRetention, seed: u64) -> Self {
         let mut random = SplitMix64::new(seed);
         let image = self.state().image.after_crash(keep, &mut random);
         Self::of_image(image, random.next())
@@ -146,29 +146,29 @@ impl FaultyDisk {
 
 impl State {
     /// Counts an operation and decides what becomes of it.
-    fn fate(&mut self) -> io::Result<Fate> {
+    fn fate(&mut self) -> io::Result<OperationOutcome> {
         if self.crashed {
             return Err(power_cut());
         }
         self.operations += 1;
         if self.crash_at == Some(self.operations) {
             self.crashed = true;
-            return Ok(Fate::Cut);
+            return Ok(OperationOutcome::Cut);
         }
-        Ok(if self.fail_at == Some(self.operations) { Fate::Failed } else { Fate::Done })
+        Ok(if self.fail_at == Some(self.operations) { OperationOutcome::Failed } else { OperationOutcome::Done })
     }
 
     /// Runs a change of names; a power cut in the middle of it leaves it undone or done but not durable.
     fn change_names(&mut self, change: NameChange) -> io::Result<()> {
         match self.fate()? {
-            Fate::Done => self.image.change_names(change),
-            Fate::Cut => {
+            OperationOutcome::Done => self.image.change_names(change),
+            OperationOutcome::Cut => {
                 if self.random.coin() {
                     self.image.change_names(change)?;
                 }
                 Err(power_cut())
             }
-            Fate::Failed => Err(io::Error::other("the device failed")),
+            OperationOutcome::Failed => Err(io::Error::other("the device failed")),
         }
     }
 }
@@ -230,17 +230,17 @@ impl Disk for FaultyDisk {
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.state();
         match state.fate()? {
-            Fate::Done => {
+            OperationOutcome::Done => {
                 state.image.sync_names(directory);
                 Ok(())
             }
-            Fate::Cut => {
+            OperationOutcome::Cut => {
                 if state.random.coin() {
                     state.image.sync_names(directory);
                 }
                 Err(power_cut())
             }
-            Fate::Failed => Err(io::Error::other("the device failed")),
+            OperationOutcome::Failed => Err(io::Error::other("the device failed")),
         }
     }
 }
@@ -249,7 +249,7 @@ impl DiskFile for FaultyFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.disk.state();
         match state.fate()? {
-            Fate::Done => {
+            OperationOutcome::Done => {
                 let room_bytes = state.capacity_bytes.saturating_sub(state.image.used_bytes());
                 let grows_bytes = state.image.growth_bytes(self.inode, offset, bytes.len() as u64);
                 if grows_bytes > room_bytes {
@@ -260,12 +260,12 @@ impl DiskFile for FaultyFile {
                 state.image.write(self.inode, offset, bytes);
                 Ok(())
             }
-            Fate::Cut => {
+            OperationOutcome::Cut => {
                 let written = state.random.below(bytes.len() as u64 + 1) as usize;
                 state.image.write(self.inode, offset, &bytes[..written]);
                 Err(power_cut())
             }
-            Fate::Failed => Err(io::Error::other("the device failed")),
+            OperationOutcome::Failed => Err(io::Error::other("the device failed")),
         }
     }
 
@@ -284,19 +284,19 @@ impl DiskFile for FaultyFile {
     fn sync(&self) -> io::Result<()> {
         let mut state = self.disk.state();
         match state.fate()? {
-            Fate::Done => {
+            OperationOutcome::Done => {
                 state.image.sync(self.inode);
                 Ok(())
             }
             // The power goes before, or after the device has it all but before anyone is told; parts of it
             // are what `after_crash` chooses.
-            Fate::Cut => {
+            OperationOutcome::Cut => {
                 if state.random.coin() {
                     state.image.sync(self.inode);
                 }
                 Err(power_cut())
             }
-            Fate::Failed => {
+            OperationOutcome::Failed => {
                 state.image.forget_unsynced(self.inode);
                 Err(io::Error::other(format!("the device failed to sync {}", self.path.display())))
             }
@@ -311,17 +311,17 @@ impl DiskFile for FaultyFile {
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
         let mut state = self.disk.state();
         match state.fate()? {
-            Fate::Done => {
+            OperationOutcome::Done => {
                 state.image.set_len(self.inode, len_bytes);
                 Ok(())
             }
-            Fate::Cut => {
+            OperationOutcome::Cut => {
                 if state.random.coin() {
                     state.image.set_len(self.inode, len_bytes);
                 }
                 Err(power_cut())
             }
-            Fate::Failed => Err(io::Error::other("the device failed")),
+            OperationOutcome::Failed => Err(io::Error::other("the device failed")),
         }
     }
 }

@@ -130,7 +130,7 @@ impl SegmentHeader {
 
 /// Where a record stands, and which.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct RecordPlace {
+pub(super) struct RecordLocation {
     pub(super) segment: u64,
     pub(super) offset: u64,
     pub(super) sequence: u64,
@@ -141,7 +141,7 @@ pub(super) struct RecordPlace {
 /// A record whose checksum matches.
 #[derive(Debug, Clone)]
 pub(super) struct RawRecord {
-    pub(super) place: RecordPlace,
+    pub(super) place: RecordLocation,
     pub(super) payload: Bytes,
 }
 
@@ -157,7 +157,7 @@ impl RawRecord {
 /// Returns the payload's length in bytes; `Err` with it when that is too large.
 pub(super) fn encode_record<'a>(
     groups: impl Iterator<Item = &'a GroupAppend>,
-    place: RecordPlace,
+    place: RecordLocation,
     buffer: &mut Vec<u8>,
 ) -> Result<usize, usize> {
     let batch = BatchV1 { groups: groups.map(archive_group).collect() };
@@ -200,7 +200,7 @@ pub(super) fn decode_record_alone(segment: u64, offset: u64, record: &Bytes) -> 
     if record_len(header)? != record.len() || read_u32(header, 8) != record_crc(segment, offset, record) {
         return None;
     }
-    let place = RecordPlace { segment, offset, sequence: read_u64(header, 16), synced: read_u64(header, 24) };
+    let place = RecordLocation { segment, offset, sequence: read_u64(header, 16), synced: read_u64(header, 24) };
     Some(RawRecord { place, payload: record.slice(RECORD_HEADER_BYTES..) })
 }
 

@@ -27,7 +27,7 @@ struct Run {
     location: Location,
 }
 
-struct Found {
+struct EntryLocation {
     location: Location,
     file: Arc<dyn DiskFile>,
     indexes: Range<u64>,
@@ -87,20 +87,20 @@ impl LogIndex {
 
     /// The record of an entry, and the indexes for which it is the right one: entries in it beyond were
     /// replaced later.
-    fn locate(&self, group: u32, index: u64) -> Option<Found> {
+    fn locate(&self, group: u32, index: u64) -> Option<EntryLocation> {
         let inner = self.inner();
         let runs = inner.groups.get(&group)?;
         let after = runs.partition_point(|run| run.first_index <= index);
         let run = runs.get(after.checked_sub(1)?)?;
         let file = inner.files.get(&run.location.segment)?.clone();
         let end = runs.get(after).map_or(u64::MAX, |next| next.first_index);
-        Some(Found { location: run.location, file, indexes: run.first_index..end })
+        Some(EntryLocation { location: run.location, file, indexes: run.first_index..end })
     }
 
     /// Reads the record that holds an entry and returns that group's entries that are valid in it, or why
     /// that failed.
     pub(super) fn read(&self, group: u32, index: u64) -> Result<Vec<Entry>, String> {
-        let Found { location, file, indexes } = self
+        let EntryLocation { location, file, indexes } = self
             .locate(group, index)
             .ok_or_else(|| format!("entry {index} of group {group} has no place in the log"))?;
         let at = |what: &str| format!("{what} (segment {}, offset {})", location.segment, location.offset);

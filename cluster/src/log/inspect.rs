@@ -81,7 +81,7 @@ pub struct LogReport {
 }
 
 /// A log that recovery takes.
-pub struct Sound {
+pub struct ValidLog {
     /// Its totals.
     pub report: LogReport,
     /// What it holds of each group.
@@ -99,11 +99,11 @@ pub fn inspect(
 }
 
 /// Reads the whole log and checks all that recovery checks.
-pub fn verify(disk: &dyn Disk, directory: &Path) -> Result<Sound, LogError> {
+pub fn verify(disk: &dyn Disk, directory: &Path) -> Result<ValidLog, LogError> {
     read(disk, directory, &mut |_| ())
 }
 
-fn read(disk: &dyn Disk, directory: &Path, visit: &mut dyn FnMut(RecordSummary)) -> Result<Sound, LogError> {
+fn read(disk: &dyn Disk, directory: &Path, visit: &mut dyn FnMut(RecordSummary)) -> Result<ValidLog, LogError> {
     let segments = scan::read_segments(disk, directory)?;
     let mut report = LogReport {
         segments: segments
@@ -130,7 +130,7 @@ fn read(disk: &dyn Disk, directory: &Path, visit: &mut dyn FnMut(RecordSummary))
     })?;
     groups.check(&segments)?;
     report.torn = tail.filter(|tail| tail.torn).map(|tail| (segment_name(tail.segment), tail.offset));
-    Ok(Sound { report, groups: groups.into_recovered() })
+    Ok(ValidLog { report, groups: groups.into_recovered() })
 }
 
 fn summarize(segment: &SegmentFile, record: &RawRecord, parts: &[GroupAppend]) -> RecordSummary {

@@ -31,7 +31,7 @@ pub(super) struct SegmentState {
     pub(super) mapped: bool,
 }
 
-pub(super) struct Ledger {
+pub(super) struct LogMetadata {
     pub(super) segments: BTreeMap<u64, SegmentState>,
     pub(super) groups: BTreeMap<u32, GroupState>,
     pub(super) index: Arc<LogIndex>,
@@ -39,7 +39,7 @@ pub(super) struct Ledger {
     pub(super) last_sequence: u64,
 }
 
-impl Ledger {
+impl LogMetadata {
     pub(super) fn new(index: Arc<LogIndex>) -> Self {
         Self { segments: BTreeMap::new(), groups: BTreeMap::new(), index, last_sequence: 0 }
     }

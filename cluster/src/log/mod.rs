@@ -25,11 +25,11 @@ pub use batch::{GroupAppend, LogBatch, LogStart, Membership, Position};
 pub use copy::{CopiedLog, LogFile, LogFiles, segment_file_name, segment_of_file};
 pub use error::LogError;
 pub use inspect::{
-    EntrySummary, GroupSummary, LogReport, RecordSummary, SegmentSummary, Sound, inspect, verify,
+    EntrySummary, GroupSummary, LogReport, RecordSummary, SegmentSummary, ValidLog, inspect, verify,
 };
 pub use recover::{OpenedLog, RecoveredGroup, RecoveryReport, open};
 pub use repair::Repair;
 pub use segment::NewSpare;
 pub(crate) use view::LogView;
 pub use view::SnapshotMeta;
-pub use writer::{Durability, LogConfig, LogStats, LogWriter, SpareMaker};
+pub use writer::{Durability, LogConfig, LogStats, LogWriter, SegmentPreallocator};

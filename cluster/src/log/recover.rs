@@ -14,7 +14,7 @@ use super::batch::{GroupAppend, LogStart, Position};
 use super::error::LogError;
 use super::format;
 use super::index::{Location, LogIndex};
-use super::ledger::Ledger;
+use super::ledger::LogMetadata;
 use super::receipt::ReceiptFile;
 use super::scan::{self, SegmentFile, Tail};
 use super::segment::{SparePool, parse_spare_name, segment_name};
@@ -227,7 +227,7 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
     }
     let index = Arc::new(LogIndex::default());
     let mut groups = GroupsRead::default();
-    let mut ledger = Ledger::new(index.clone());
+    let mut ledger = LogMetadata::new(index.clone());
     for segment in &segments {
         ledger.add_segment(segment.header.number, true);
     }

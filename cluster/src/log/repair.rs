@@ -10,7 +10,7 @@ use raft::eraftpb::HardState;
 
 use super::batch::{GroupAppend, LogStart};
 use super::error::LogError;
-use super::format::{self, FORMAT_VERSION, RawRecord, RecordPlace, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::format::{self, FORMAT_VERSION, RawRecord, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::recover::GroupRead;
 use super::scan::next_valid_record;
 use super::segment::{parse_segment_name, segment_name};
@@ -81,7 +81,7 @@ impl<'a> Repair<'a> {
             let parts = parts.iter().chain(extra.filter(|_| count == segment.records.len()));
             format::encode_record(
                 parts,
-                RecordPlace { offset: content.len() as u64, ..record.place },
+                RecordLocation { offset: content.len() as u64, ..record.place },
                 &mut buffer,
             )
             .map_err(|bytes| LogError::TooLarge { bytes, limit_bytes: format::PAYLOAD_BYTES_MAX })?;

@@ -12,10 +12,10 @@ use super::checksum;
 use super::copy::{LogFile, LogFiles};
 use super::error::LogError;
 use super::format::{
-    self, FORMAT_VERSION, PAYLOAD_BYTES_MAX, RecordPlace, SEGMENT_HEADER_BYTES, SegmentHeader,
+    self, FORMAT_VERSION, PAYLOAD_BYTES_MAX, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader,
 };
 use super::index::Location;
-use super::ledger::{GroupState, Ledger, SegmentState};
+use super::ledger::{GroupState, LogMetadata, SegmentState};
 use super::receipt::ReceiptFile;
 use super::segment::{NewSpare, SparePool, segment_name};
 use crate::DatabaseId;
@@ -42,7 +42,7 @@ pub struct LogConfig {
     pub durability: Durability,
     /// Spare segments to keep; a freed segment beyond that is removed.
     pub spares_kept: usize,
-    /// Spare segments made before `open` returns (0.1 s each); the rest is for a [`SpareMaker`].
+    /// Spare segments made before `open` returns (0.1 s each); the rest is for a [`SegmentPreallocator`].
     pub spares_at_open: usize,
     /// New segments name it, and a log with a segment of another one is refused.
     pub database: DatabaseId,
@@ -111,7 +111,7 @@ impl OpenSegment {
 /// Appends to the node log. One per node.
 pub struct LogWriter {
     config: LogConfig,
-    ledger: Ledger,
+    ledger: LogMetadata,
     spares: Arc<SparePool>,
     receipt: Option<ReceiptFile>,
     open: Option<OpenSegment>,
@@ -131,7 +131,7 @@ impl LogWriter {
     /// A writer that goes on, in a new segment, from what recovery found.
     pub(super) fn new(
         config: LogConfig,
-        ledger: Ledger,
+        ledger: LogMetadata,
         spares: Arc<SparePool>,
         receipt: Option<ReceiptFile>,
     ) -> Self {
@@ -174,7 +174,7 @@ impl LogWriter {
 
     /// Goes on in a new file, and answers the number of the last segment before it. A spare keeps the records
     /// that it had as a segment, so those segments are removed when nobody needs them, and the spares that
-    /// there are wait for [`SpareMaker::remove_discarded`].
+    /// there are wait for [`SegmentPreallocator::remove_discarded`].
     pub fn seal(&mut self) -> Result<u64, LogError> {
         self.guarded(|writer| {
             writer.sync_open()?;
@@ -190,7 +190,7 @@ impl LogWriter {
     /// Makes everything durable and lends all files, for somebody to copy them.
     pub fn lend(&mut self) -> Result<LogFiles, LogError> {
         self.sync()?;
-        let Ledger { segments, groups, index, .. } = &self.ledger;
+        let LogMetadata { segments, groups, index, .. } = &self.ledger;
         let file = |(&number, segment): (&u64, &SegmentState)| {
             let file = index.file(number).expect("a segment of the ledger has its file");
             LogFile { number, bytes: segment.used_bytes, file }
@@ -218,8 +218,8 @@ impl LogWriter {
 
     /// A handle with which another thread prepares spare segments, so that the log thread never has to.
     #[must_use]
-    pub fn spare_maker(&self) -> SpareMaker {
-        SpareMaker { spares: self.spares.clone(), config: self.config.clone() }
+    pub fn spare_maker(&self) -> SegmentPreallocator {
+        SegmentPreallocator { spares: self.spares.clone(), config: self.config.clone() }
     }
 
     fn guarded(&mut self, work: impl FnOnce(&mut Self) -> Result<(), LogError>) -> Result<(), LogError> {
@@ -271,16 +271,16 @@ impl LogWriter {
     fn encode<'a>(
         &mut self,
         groups: impl Iterator<Item = &'a GroupAppend>,
-        place: RecordPlace,
+        place: RecordLocation,
     ) -> Result<(), LogError> {
         format::encode_record(groups, place, &mut self.buffer)
             .map(|_payload_bytes| ())
             .map_err(|bytes| LogError::TooLarge { bytes, limit_bytes: PAYLOAD_BYTES_MAX })
     }
 
-    fn next_place(&self) -> RecordPlace {
+    fn next_place(&self) -> RecordLocation {
         let open = self.open.as_ref().expect("asked for only with an open segment");
-        RecordPlace {
+        RecordLocation {
             segment: open.number,
             offset: open.offset,
             sequence: self.ledger.last_sequence + 1,
@@ -349,12 +349,12 @@ impl LogWriter {
 
 /// Prepares spare segments on a thread that may be slow.
 #[derive(Clone)]
-pub struct SpareMaker {
+pub struct SegmentPreallocator {
     spares: Arc<SparePool>,
     config: LogConfig,
 }
 
-impl SpareMaker {
+impl SegmentPreallocator {
     /// Whether the pool is below half of what is kept.
     #[must_use]
     pub fn wanted(&self) -> bool {

@@ -122,7 +122,7 @@ impl Replica {
         snapshot: Option<&SnapshotMeta>,
         seed: u64,
     ) -> Result<Self, StartError> {
-        let begin = Begin::from(config, recovered, snapshot)?;
+        let begin = InitialState::from(config, recovered, snapshot)?;
         let members = begin.members.clone();
         let logged_vote = (begin.view.hard_state().term, begin.view.hard_state().vote);
         let config_error =
@@ -156,7 +156,7 @@ impl Replica {
 }
 
 /// Everything a replica begins with.
-struct Begin {
+struct InitialState {
     view: LogView,
     applied: u64,
     members: Membership,
@@ -164,7 +164,7 @@ struct Begin {
     entry_bytes: u64,
 }
 
-impl Begin {
+impl InitialState {
     fn from(
         config: &GroupConfig,
         recovered: RecoveredGroup,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::disk::{FaultyDisk, Keep};
+use crate::disk::{FaultyDisk, CrashRetention};
 use crate::log::{LogBatch, LogConfig, LogWriter, RecoveredGroup, open};
 
 const GROUP: u32 = 3;
@@ -234,7 +234,7 @@ fn a_change_of_members_is_in_force_only_when_its_commit_is_durable() {
     assert_eq!(peer.blocks(), [b"behind"]);
 
     // After a restart the member knows that it may not decide alone.
-    let disk = peer.disk.after_crash(Keep::Durable, 0);
+    let disk = peer.disk.after_crash(CrashRetention::Durable, 0);
     let mut again = Peer::of(&GroupConfig::new(GROUP, 1, vec![1]), disk);
     assert!(!again.replica.is_leader());
     again.settle();
@@ -303,7 +303,7 @@ fn a_restart_needs_the_snapshot_the_log_was_cut_for() {
     peer.settle();
     let config = GroupConfig::new(GROUP, 1, vec![1]);
     let start = |snapshot: Option<&SnapshotMeta>| {
-        let (_, recovered) = open_log(&peer.disk.after_crash(Keep::Durable, 0));
+        let (_, recovered) = open_log(&peer.disk.after_crash(CrashRetention::Durable, 0));
         Replica::new(&config, recovered, snapshot, 1)
     };
     let missing = |snapshot| StartError::SnapshotMissing { group: GROUP, log_start: index - 1, snapshot };
@@ -466,7 +466,7 @@ fn a_vote_survives_a_power_cut_with_async_durability() {
     peers[1].writer = open(Arc::new(peers[1].disk.clone()), Path::new("log"), config).unwrap().writer;
     peers[0].replica.campaign();
     exchange(&mut peers);
-    let (_, recovered) = open_log(&peers[1].disk.after_crash(Keep::Durable, 1));
+    let (_, recovered) = open_log(&peers[1].disk.after_crash(CrashRetention::Durable, 1));
     let kept = recovered.state.hard_state;
     assert_eq!((kept.term, kept.vote), (peers[0].replica.term(), 1));
 }
@@ -481,7 +481,7 @@ fn a_received_snapshot_replaces_a_deposed_leader_s_tail_after_a_power_cut() {
     let deposed = &peers[0].replica;
     let members = deposed.members().clone();
     let received = SnapshotMeta { index: deposed.last_index() - 1, term: deposed.term() + 1, members };
-    let (_, recovered) = open_log(&peers[0].disk.after_crash(Keep::Durable, 0));
+    let (_, recovered) = open_log(&peers[0].disk.after_crash(CrashRetention::Durable, 0));
     let config = GroupConfig::new(GROUP, 1, vec![1, 2, 3]);
     let replica = Replica::new(&config, recovered, Some(&received), 1).unwrap();
     assert_eq!((replica.last_index(), replica.term()), (received.index, received.term));

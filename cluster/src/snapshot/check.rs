@@ -4,15 +4,15 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 
-use super::SnapshotHead;
-use super::format::{self, ALIGN, FILE_HEADER_BYTES, FOOTER_BYTES, Flaw, SECTION_HEADER_BYTES};
+use super::SnapshotHeader;
+use super::format::{self, ALIGN, FILE_HEADER_BYTES, FOOTER_BYTES, Corruption, SECTION_HEADER_BYTES};
 
 /// Read of a section at once.
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Reads a snapshot to its end and verifies every checksum in it; returns what it is of. The inner `Err` says
 /// what is wrong with it.
-pub fn check(source: &mut dyn Read) -> io::Result<Result<SnapshotHead, String>> {
+pub fn check(source: &mut dyn Read) -> io::Result<Result<SnapshotHeader, String>> {
     let mut stream = Stream { source, offset: 0, chunk: vec![0; CHUNK_BYTES] };
     match stream.check() {
         Ok(head) => Ok(Ok(head)),
@@ -35,11 +35,11 @@ impl From<io::Error> for Failure {
     }
 }
 
-impl From<Flaw> for Failure {
-    fn from(flaw: Flaw) -> Self {
+impl From<Corruption> for Failure {
+    fn from(flaw: Corruption) -> Self {
         Self::Flaw(match flaw {
-            Flaw::Version(version) => format!("its format version is {version}"),
-            Flaw::Reason(reason) => reason,
+            Corruption::Version(version) => format!("its format version is {version}"),
+            Corruption::Reason(reason) => reason,
         })
     }
 }
@@ -51,7 +51,7 @@ struct Stream<'a> {
 }
 
 impl Stream<'_> {
-    fn check(&mut self) -> Result<SnapshotHead, Failure> {
+    fn check(&mut self) -> Result<SnapshotHeader, Failure> {
         let header = self.array::<FILE_HEADER_BYTES>()?;
         let sections_at = (FILE_HEADER_BYTES + format::head_bytes(&header)).next_multiple_of(ALIGN as usize);
         let mut file = header.to_vec();
@@ -70,7 +70,7 @@ impl Stream<'_> {
                 return if self.source.read(&mut [0])? == 0 {
                     Ok(head)
                 } else {
-                    Err(Flaw::from("something follows its footer").into())
+                    Err(Corruption::from("something follows its footer").into())
                 };
             }
             let at = self.offset - SECTION_HEADER_BYTES as u64;

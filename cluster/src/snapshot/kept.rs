@@ -12,7 +12,7 @@ use crate::log::SnapshotMeta;
 /// The newest two snapshots of a group that are known to be whole: read back when they were written, or the
 /// one that was recovered from. Kept by whoever writes them; the files are all there is on disk.
 #[derive(Debug)]
-pub struct Kept {
+pub struct RetainedSnapshots {
     group: u32,
     /// Newest first.
     snapshots: Vec<SnapshotMeta>,
@@ -20,7 +20,7 @@ pub struct Kept {
 
 const KEPT_MAX: usize = 2;
 
-impl Kept {
+impl RetainedSnapshots {
     /// Of a group that was recovered from this snapshot, or from none. Older files were not looked at, newer
     /// ones are damaged: none of them counts.
     #[must_use]

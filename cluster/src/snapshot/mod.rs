@@ -20,13 +20,13 @@ use crate::disk::Disk;
 use crate::log::SnapshotMeta;
 
 pub use check::check;
-pub use kept::Kept;
+pub use kept::RetainedSnapshots;
 pub use read::{Latest, open_file, open_latest};
 pub use write::{SnapshotWriter, remove_unfinished};
 
 /// What a snapshot is of.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SnapshotHead {
+pub struct SnapshotHeader {
     /// The database whose rows it has.
     pub database: DatabaseId,
     /// The group.
@@ -56,7 +56,7 @@ pub struct Snapshot {
     /// Where it is.
     pub path: PathBuf,
     /// What it is of.
-    pub head: SnapshotHead,
+    pub head: SnapshotHeader,
     /// Its sections, in the order written.
     pub sections: Vec<Section>,
     /// Length of the file in bytes.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::format::{self, ALIGN, FILE_HEADER_BYTES, SECTION_HEADER_BYTES};
 use super::{
-    SUFFIX, Snapshot, SnapshotError, SnapshotHead, UNFINISHED_SUFFIX, file_name, open_file, parse_name,
+    SUFFIX, Snapshot, SnapshotError, SnapshotHeader, UNFINISHED_SUFFIX, file_name, open_file, parse_name,
 };
 use crate::disk::{Disk, DiskFile, Pace};
 
@@ -47,7 +47,7 @@ impl<'a> SnapshotWriter<'a> {
     pub fn create(
         disk: Arc<dyn Disk>,
         directory: &Path,
-        head: &SnapshotHead,
+        head: &SnapshotHeader,
         pace: &'a mut Pace<'a>,
     ) -> Result<Self, SnapshotError> {
         disk.create_dir(directory).map_err(SnapshotError::io("create", directory))?;

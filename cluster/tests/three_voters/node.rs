@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tollgate_cluster::disk::FaultyDisk;
 use tollgate_cluster::log::{self, LogBatch, LogConfig, LogWriter, SnapshotMeta};
 use tollgate_cluster::replica::{EntryKind, GroupConfig, Outbox, RaftMessage, Replica, RoleChange};
-use tollgate_cluster::snapshot::{Kept, SnapshotWriter, open_latest};
+use tollgate_cluster::snapshot::{RetainedSnapshots, SnapshotWriter, open_latest};
 
 use super::oracle::Oracle;
 
@@ -24,7 +24,7 @@ pub(crate) struct Running {
     /// Blocks applied since the group was founded.
     pub(crate) applied: Vec<Bytes>,
     committed_index: u64,
-    kept: Kept,
+    kept: RetainedSnapshots,
 }
 
 fn log_config() -> LogConfig {
@@ -53,7 +53,7 @@ fn decode_state(mut state: Bytes) -> Vec<Bytes> {
 type Cut = Option<SnapshotMeta>;
 
 /// Makes a state durable as a snapshot file; `None` when the power goes.
-fn write_snapshot(disk: &FaultyDisk, kept: &mut Kept, meta: &SnapshotMeta, state: &Bytes) -> Option<Cut> {
+fn write_snapshot(disk: &FaultyDisk, kept: &mut RetainedSnapshots, meta: &SnapshotMeta, state: &Bytes) -> Option<Cut> {
     let head = crate::plain_head(GROUP, meta);
     let directory = Path::new("snap");
     let mut pace = |_| Ok(());
@@ -89,7 +89,7 @@ impl Running {
             writer: opened.writer,
             unwritten: VecDeque::new(),
             applied: Vec::new(),
-            kept: Kept::recovered(GROUP, meta.cloned()),
+            kept: RetainedSnapshots::recovered(GROUP, meta.cloned()),
         };
         if let Some((meta, state)) = snapshot {
             running.applied = decode_state(state.clone());

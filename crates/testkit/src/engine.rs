@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use std::sync::Arc;
 use tollgate_cluster::{
-    consensus::{LogEvent, ProofRequest, ReplicatedLog, Tenure},
+    consensus::{LogEvent, ReadIndexRequest, ReplicatedLog, LeaderEpoch},
     replica::{CommittedEntry, EntryKind, Position},
 };
 use tollgate_engine::{
@@ -24,7 +24,7 @@ pub fn leading_over(registry: &Arc<Registry>, stores: Vec<Store>) -> Engine {
     let place = |(store, id)| Some(Partition::new(id, PartitionState::empty(store), Arc::default()));
     let places = stores.into_iter().zip(0..).map(place).collect();
     let mut engine = Engine::new(Arc::new(registry.clone().into()), Arc::new(Ring::new(partitions)), places);
-    engine.hear(&LogEvent::TenureStart(Tenure(1))).expect("a tenure brings no entry");
+    engine.hear(&LogEvent::TenureStart(LeaderEpoch(1))).expect("a tenure brings no entry");
     engine
 }
 
@@ -51,19 +51,19 @@ impl ManualLog {
 }
 
 impl ReplicatedLog for ManualLog {
-    fn propose(&mut self, tenure: Tenure, data: Bytes) -> Option<Position> {
+    fn propose(&mut self, tenure: LeaderEpoch, data: Bytes) -> Option<Position> {
         self.requests += 1;
         let position = Position { term: tenure.0, index: self.requests };
         self.due.push(LogEvent::Commit(CommittedEntry { position, data, kind: EntryKind::Block }));
         Some(position)
     }
 
-    fn prove(&mut self, _tenure: Tenure) -> Option<ProofRequest> {
+    fn prove(&mut self, _tenure: LeaderEpoch) -> Option<ReadIndexRequest> {
         if !self.has_peers {
-            return Some(ProofRequest::Needless);
+            return Some(ReadIndexRequest::Needless);
         }
         self.requests += 1;
         self.due.push(LogEvent::Proof(self.requests));
-        Some(ProofRequest::Number(self.requests))
+        Some(ReadIndexRequest::Number(self.requests))
     }
 }

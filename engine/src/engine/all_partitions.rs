@@ -3,7 +3,7 @@
 
 use super::{Engine, NOT_LEADER, refuse};
 use crate::{
-    call::{Batch, Call, Form, PartitionId, Target},
+    call::{Batch, Call, PayloadKind, PartitionId, Target},
     failure::Failure,
     ingest_batch::{IngestCall, IngestReader, IngestRecord},
     partition::{
@@ -13,18 +13,18 @@ use crate::{
 };
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use tollgate_procedures::{
-    Abort, MultiTx, Results, builtin::producers::Admission, procedure::Code, registry::Registered,
+    Abort, MultiTx, Results, builtin::producers::Admission, procedure::Code, registry::RegisteredProcedure,
     transaction::Decision,
 };
 use tollgate_schema::{
     codec::response::{self, Tables},
-    store::{Mark, Scope, WriteError},
+    store::{Savepoint, Scope, WriteError},
 };
 
 impl Engine {
     pub(super) fn run_multi(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
         now_us: i64,
@@ -35,7 +35,7 @@ impl Engine {
             return refuse(batch, call, NOT_LEADER);
         }
         let (marks, mut reply) = (self.marks(), Vec::new());
-        if call.form == Form::Ingest {
+        if call.form == PayloadKind::Ingest {
             let answer = self.ingest(registered, batch, call, now_us);
             let written = answer.map(|answer| ingest::write_reply(&mut reply, call, answer));
             return self.finish_multi(&marks, written.map(|()| (reply, Decision::default())), batch, call);
@@ -65,11 +65,11 @@ impl Engine {
         self.partition_mut(id).expect("all partitions are here")
     }
 
-    fn marks(&self) -> Vec<Mark> {
+    fn marks(&self) -> Vec<Savepoint> {
         self.partitions().map(|partition| partition.store().mark()).collect()
     }
 
-    fn roll_back(&mut self, marks: &[Mark]) {
+    fn roll_back(&mut self, marks: &[Savepoint]) {
         for (partition, mark) in self.partitions.iter_mut().flatten().zip(marks) {
             partition.store_mut().rollback_to(*mark);
         }
@@ -89,7 +89,7 @@ impl Engine {
     /// has decided. After an error its writes are still there, to be undone.
     fn execute(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         parameters: &[u8],
         timestamp_us: i64,
         tables: &mut Vec<u8>,
@@ -129,7 +129,7 @@ impl Engine {
     /// carried out and its repetition.
     fn ingest(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
         now_us: i64,
@@ -160,7 +160,7 @@ impl Engine {
     /// A record stands or falls by itself. An error: its whole batch begins again.
     fn run_record<'a>(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         record: IngestRecord<'a>,
         now_us: i64,
     ) -> Result<Option<DeadLetter<'a>>, Abort> {
@@ -188,7 +188,7 @@ impl Engine {
 
     /// Where the reply to a call over all partitions is kept. A policy's is in the partition of its event: it
     /// may run there alone when the call comes again, after a deployment or the end of a shadow.
-    fn session_partition(&self, registered: &Registered, batch: &Batch, call: &Call) -> PartitionId {
+    fn session_partition(&self, registered: &RegisteredProcedure, batch: &Batch, call: &Call) -> PartitionId {
         let policy = registered.policy.as_ref().filter(|_| batch.identity(call).is_some());
         policy.and_then(|policy| policy.partition_of(&self.ring, batch.parameters(call))).unwrap_or(0)
     }
@@ -196,7 +196,7 @@ impl Engine {
     /// `reply`: a frame and what was decided, or why everything back to `marks` is to be undone.
     fn finish_multi(
         &mut self,
-        marks: &[Mark],
+        marks: &[Savepoint],
         reply: Result<(Vec<u8>, Decision), Abort>,
         batch: &Batch,
         call: &Call,

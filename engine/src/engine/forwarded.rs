@@ -7,14 +7,14 @@ use crate::{
     forwarding::{Forwarded, Receipt},
     partition::CallOutcome,
 };
-use tollgate_procedures::registry::Registered;
+use tollgate_procedures::registry::RegisteredProcedure;
 
 impl Engine {
     #[inline(never)]
     pub(super) fn run_forwarded(
         &mut self,
         forwarded: &Forwarded,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
         now_us: i64,

@@ -2,7 +2,7 @@
 //! entry or for a proof of leadership, and other nodes' blocks are applied.
 
 use super::{
-    Fatal, FrozenAt, OpenBlock, Partition, PartitionState, PendingBlock, PendingFreeze, Publish, PublishSlice,
+    FatalError, PositionedSnapshot, OpenBlock, Partition, PartitionState, PendingBlock, PendingFreeze, Publish, PublishSlice,
 };
 use crate::{
     block::{self, Block},
@@ -13,17 +13,17 @@ use crate::{
 use bytes::Bytes;
 use std::sync::Arc;
 use tollgate_cluster::{
-    consensus::{ProofRequest, Tenure},
+    consensus::{ReadIndexRequest, LeaderEpoch},
     planted_bug::PlantedBug,
     replica::Position,
 };
-use tollgate_schema::store::SlicePlace;
+use tollgate_schema::store::SliceCursor;
 
 /// An event of the log, as far as it concerns one partition.
 pub(crate) enum PartitionEvent {
     /// An entry is committed, with the partition's block if it has one.
     Commit(Position, Option<Part>),
-    TenureStart(Tenure),
+    TenureStart(LeaderEpoch),
     TenureEnd,
     Proof(u64),
     /// Another node's snapshot takes the place of entries that the log no longer has.
@@ -76,11 +76,11 @@ impl Partition {
     }
 
     /// The open block has only replies: they wait for that proof, and write nothing to the log.
-    pub(crate) fn cut_reads(&mut self, proof: ProofRequest, reply_batcher: &mut ReplyBatcher) {
+    pub(crate) fn cut_reads(&mut self, proof: ReadIndexRequest, reply_batcher: &mut ReplyBatcher) {
         let replies = self.reopen(reply_batcher).replies;
         match proof {
-            ProofRequest::Needless => self.release_reads(replies, reply_batcher),
-            ProofRequest::Number(number) => self.reads.push_back((number, replies)),
+            ReadIndexRequest::Needless => self.release_reads(replies, reply_batcher),
+            ReadIndexRequest::Number(number) => self.reads.push_back((number, replies)),
         }
     }
 
@@ -102,7 +102,7 @@ impl Partition {
         &mut self,
         event: PartitionEvent,
         reply_batcher: &mut ReplyBatcher,
-    ) -> Result<(), Fatal> {
+    ) -> Result<(), FatalError> {
         match event {
             PartitionEvent::Commit(position, part) => self.committed(position, part, reply_batcher)?,
             PartitionEvent::TenureStart(tenure) => {
@@ -164,7 +164,7 @@ impl Partition {
         position: Position,
         part: Option<Part>,
         reply_batcher: &mut ReplyBatcher,
-    ) -> Result<(), Fatal> {
+    ) -> Result<(), FatalError> {
         // A snapshot may be ahead of the log.
         if position.index <= self.applied.index {
             return Ok(());
@@ -195,17 +195,17 @@ impl Partition {
     }
 
     /// Applies a committed entry, which has that block for this partition or none.
-    pub fn apply(&mut self, position: Position, block: Option<&Bytes>) -> Result<(), Fatal> {
+    pub fn apply(&mut self, position: Position, block: Option<&Bytes>) -> Result<(), FatalError> {
         assert!(!self.ahead, "other blocks are applied to committed rows");
         self.applied = position;
         let Some(block) = block else { return Ok(()) };
         let (partition, index) = (self.id, position.index);
         let Block { catalog, timestamp_us, effects, .. } =
-            block::decode(block).map_err(|error| Fatal::Block { partition, index, error })?;
+            block::decode(block).map_err(|error| FatalError::Block { partition, index, error })?;
         if catalog != self.store.fingerprint() {
             self.take_legacy_catalog(catalog, index)?;
         }
-        self.store.apply(&effects).map_err(|error| Fatal::Effects { partition, index, error })?;
+        self.store.apply(&effects).map_err(|error| FatalError::Effects { partition, index, error })?;
         self.last_timestamp_us = self.last_timestamp_us.max(timestamp_us);
         self.committed = self.store.mark();
         // Only a leader has somebody who comes for the tables that a change of the schema replaced.
@@ -220,12 +220,12 @@ impl Partition {
 
     /// The first versions said in a block only by its fingerprint that there was another catalogue.
     #[cold]
-    fn take_legacy_catalog(&mut self, found: u32, index: u64) -> Result<(), Fatal> {
+    fn take_legacy_catalog(&mut self, found: u32, index: u64) -> Result<(), FatalError> {
         let (partition, expected) = (self.id, self.store.fingerprint());
         let catalog = self.legacy.find(found);
-        let catalog = catalog.ok_or(Fatal::Catalog { partition, index, found, expected })?;
+        let catalog = catalog.ok_or(FatalError::Catalog { partition, index, found, expected })?;
         let taken = self.store.take_catalog(&catalog);
-        taken.map_err(|error| Fatal::CatalogChange { partition, index, error })
+        taken.map_err(|error| FatalError::CatalogChange { partition, index, error })
     }
 
     /// What is written next goes by the catalogue that there is now.
@@ -248,8 +248,8 @@ impl Partition {
     }
 
     /// The rows as they stand now, which may not be committed yet. The open block must have been cut.
-    pub fn view(&self) -> FrozenAt {
-        FrozenAt {
+    pub fn view(&self) -> PositionedSnapshot {
+        PositionedSnapshot {
             partition: self.id,
             position: self.view_position(),
             timestamp_us: self.last_timestamp_us,
@@ -263,10 +263,10 @@ impl Partition {
     }
 
     /// Has [`Partition::view`] published once it is committed (invariant 9) and the proof has come.
-    pub(crate) fn freeze(&mut self, publish: Publish, proof: ProofRequest) {
+    pub(crate) fn freeze(&mut self, publish: Publish, proof: ReadIndexRequest) {
         let proof = match proof {
-            ProofRequest::Needless => None,
-            ProofRequest::Number(number) => Some(number),
+            ReadIndexRequest::Needless => None,
+            ReadIndexRequest::Number(number) => Some(number),
         };
         let view = self.view();
         self.publish_when_committed(Box::new(move || publish(view)), proof);
@@ -274,7 +274,7 @@ impl Partition {
 
     /// Has what [`Store::freeze_slice`](tollgate_schema::store::Store::freeze_slice) gives published once it
     /// is committed.
-    pub(crate) fn freeze_slice(&mut self, place: &SlicePlace, publish: PublishSlice) {
+    pub(crate) fn freeze_slice(&mut self, place: &SliceCursor, publish: PublishSlice) {
         let slice = self.store.freeze_slice(place);
         self.publish_when_committed(Box::new(move || publish(slice)), None);
     }
@@ -286,7 +286,7 @@ impl Partition {
 
     fn freeze_if(&mut self, is_compared: bool) {
         if is_compared && let Some(comparer) = self.comparer.clone() {
-            self.freeze(comparer, ProofRequest::Needless);
+            self.freeze(comparer, ReadIndexRequest::Needless);
         }
     }
 

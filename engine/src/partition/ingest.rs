@@ -5,24 +5,24 @@ use super::{CallOutcome, Partition, begins_again, fail};
 use crate::{
     call::{Batch, Call},
     failure::Failure,
-    ingest_batch::{Head, IngestCall, IngestReader, IngestRecord},
+    ingest_batch::{IngestHeader, IngestCall, IngestReader, IngestRecord},
     prefetch::{Prefetcher, UpcomingCall},
     records::{BatchWriter, Compression, NewRecord},
-    running::Running,
+    running::CallTracker,
 };
 use tollgate_procedures::{
     Abort, Results, Tx,
     builtin::{
         FIRST_TABLES,
         logs::{self, Appended},
-        producers::{self, Admission, Claim, NO_OFFSET},
+        producers::{self, Admission, ProducerBatch, NO_OFFSET},
     },
-    registry::Registered,
+    registry::RegisteredProcedure,
 };
 use tollgate_schema::{
     catalog::Catalog,
     codec::response,
-    store::{Mark, WriteError},
+    store::{Savepoint, WriteError},
 };
 
 /// A batch of dead letters is closed behind the one that reaches this: it stays below what a batch may be,
@@ -42,7 +42,7 @@ impl<'a> DeadLetter<'a> {
     pub(crate) fn of(
         mut record: IngestRecord<'a>,
         abort: Abort,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         catalog: &Catalog,
     ) -> (Self, CallOutcome) {
         // A number that must not be stored may be anywhere in the record.
@@ -73,14 +73,14 @@ pub(crate) fn write_reply(out: &mut Vec<u8>, call: &Call, (admission, base_offse
 }
 
 /// `None`: the producer numbers nothing.
-fn claim_of(head: &Head<'_>) -> Option<Claim> {
-    let Head { topic, part, producer, epoch, sequence, count, .. } = *head;
-    (producer >= 0).then_some(Claim { topic, part, producer, epoch, sequence, count })
+fn claim_of(head: &IngestHeader<'_>) -> Option<ProducerBatch> {
+    let IngestHeader { topic, part, producer, epoch, sequence, count, .. } = *head;
+    (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count })
 }
 
 /// Who sees the records of an ingest batch run.
 pub(crate) struct Observer<'a> {
-    pub running: &'a Running,
+    pub running: &'a CallTracker,
     /// Told what became of each. An ingest batch that begins again tells it again.
     pub count: &'a mut dyn FnMut(CallOutcome),
 }
@@ -89,7 +89,7 @@ impl Partition {
     /// Runs an ingest batch and keeps its reply with the open block.
     pub(crate) fn run_ingest_batch(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         batch: &Batch,
         call: &Call,
         now_us: i64,
@@ -121,7 +121,7 @@ impl Partition {
         }
     }
 
-    fn wrote_since(&mut self, mark: Mark) {
+    fn wrote_since(&mut self, mark: Savepoint) {
         if self.store.mark() != mark {
             self.joined();
         }
@@ -129,8 +129,8 @@ impl Partition {
 
     fn carry_out<'a>(
         &mut self,
-        registered: &Registered,
-        head: &Head<'a>,
+        registered: &RegisteredProcedure,
+        head: &IngestHeader<'a>,
         records: IngestReader<'a>,
         now_us: i64,
         observer: &mut Observer<'_>,
@@ -140,7 +140,7 @@ impl Partition {
     }
 
     /// What is to be done with this partition's share of a batch; one that came before has its offset.
-    pub(crate) fn admit(&mut self, head: &Head<'_>, now_us: i64) -> (Admission, i64) {
+    pub(crate) fn admit(&mut self, head: &IngestHeader<'_>, now_us: i64) -> (Admission, i64) {
         let own_us = self.next_timestamp_us(now_us);
         let tx = Tx::new(&mut self.store, &FIRST_TABLES, own_us, 0);
         claim_of(head).map_or((Admission::New, NO_OFFSET), |claim| producers::admit(&tx, &claim))
@@ -150,7 +150,7 @@ impl Partition {
     /// batch's offset if this is its home.
     pub(crate) fn close_share(
         &mut self,
-        head: &Head<'_>,
+        head: &IngestHeader<'_>,
         dead: &[DeadLetter<'_>],
         now_us: i64,
     ) -> Result<i64, Abort> {
@@ -172,7 +172,7 @@ impl Partition {
 
     fn run_records<'a>(
         &mut self,
-        registered: &Registered,
+        registered: &RegisteredProcedure,
         records: IngestReader<'a>,
         now_us: i64,
         observer: &mut Observer<'_>,
@@ -217,7 +217,7 @@ impl Partition {
 /// Writes dead letters to the log that takes them: each record with its key, value and headers, and behind
 /// those the headers `tollgate.error`, `tollgate.topic`, `tollgate.partition` and `tollgate.record` (its
 /// place in its batch).
-fn bury(tx: &mut Tx<'_>, head: &Head<'_>, log: (i64, i32), dead: &[DeadLetter<'_>]) -> Result<(), Abort> {
+fn bury(tx: &mut Tx<'_>, head: &IngestHeader<'_>, log: (i64, i32), dead: &[DeadLetter<'_>]) -> Result<(), Abort> {
     let mut writer = BatchWriter::new();
     let mut max_time_ms = i64::MIN;
     for (number, DeadLetter { record, reason }) in dead.iter().enumerate() {

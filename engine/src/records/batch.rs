@@ -24,7 +24,7 @@ const LOG_APPEND_TIME: i16 = 1 << 3;
 
 /// What stands before the records. Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct BatchHeader {
     pub base_offset: i64,
     pub leader_epoch: i32,
     pub attributes: i16,
@@ -39,7 +39,7 @@ pub struct Head {
     pub record_count: i32,
 }
 
-impl Head {
+impl BatchHeader {
     pub fn compression(&self) -> Result<Compression, RecordsError> {
         Compression::of_code((self.attributes & 7) as u8)
     }
@@ -75,7 +75,7 @@ impl Head {
 /// A batch whose checksum is right.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Batch {
-    pub head: Head,
+    pub head: BatchHeader,
     /// All of it, as it came.
     pub bytes: Bytes,
 }
@@ -101,7 +101,7 @@ impl Batch {
 
     /// A producer leaves no offset out.
     pub fn check_dense(&self) -> Result<(), RecordsError> {
-        let Head { record_count, last_offset_delta, .. } = self.head;
+        let BatchHeader { record_count, last_offset_delta, .. } = self.head;
         if record_count < 1 || record_count - 1 != last_offset_delta {
             return Err(RecordsError::Value {
                 field: "last offset delta",
@@ -165,8 +165,8 @@ impl Iterator for Batches {
     }
 }
 
-fn read_head(bytes: &[u8]) -> Head {
-    Head {
+fn read_head(bytes: &[u8]) -> BatchHeader {
+    BatchHeader {
         base_offset: i64::from_be_bytes(fixed(bytes, 0)),
         leader_epoch: i32::from_be_bytes(fixed(bytes, 12)),
         attributes: i16::from_be_bytes(fixed(bytes, ATTRIBUTES_AT)),

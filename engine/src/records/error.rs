@@ -30,7 +30,7 @@ pub enum RecordsError {
 
 /// What kind of fault it is, for whoever has to tell the producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum RecordsErrorKind {
     /// The bytes are not what the producer sent: it may send them again.
     Corrupt,
     /// They are what it sent, and no batch: it would be the same again.
@@ -44,13 +44,13 @@ pub enum Fault {
 }
 
 impl RecordsError {
-    pub fn fault(&self) -> Fault {
+    pub fn fault(&self) -> RecordsErrorKind {
         match self {
-            RecordsError::Magic(_) => Fault::Version,
-            RecordsError::Compression(_) => Fault::Compression,
-            RecordsError::TooLarge { .. } => Fault::TooLarge,
-            RecordsError::Checksum { .. } => Fault::Corrupt,
-            _ => Fault::Invalid,
+            RecordsError::Magic(_) => RecordsErrorKind::Version,
+            RecordsError::Compression(_) => RecordsErrorKind::Compression,
+            RecordsError::TooLarge { .. } => RecordsErrorKind::TooLarge,
+            RecordsError::Checksum { .. } => RecordsErrorKind::Corrupt,
+            _ => RecordsErrorKind::Invalid,
         }
     }
 }

@@ -20,9 +20,9 @@ mod write;
 #[cfg(test)]
 mod tests;
 
-pub use batch::{Batch, Batches, Head};
+pub use batch::{Batch, Batches, BatchHeader};
 pub use compress::Compression;
-pub use error::{Fault, RecordsError};
+pub use error::{RecordsErrorKind, RecordsError};
 pub use record::{Record, RecordHeader, RecordRef, Records};
 pub use retain::{Retained, retain};
 pub use write::{BatchWriter, NewRecord, Producer, place};

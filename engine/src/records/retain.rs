@@ -118,7 +118,7 @@ mod tests {
                     let head = left.head;
                     assert_eq!(head.record_count as usize, expected.len());
                     let count = batch.head.record_count;
-                    assert_eq!(crate::records::Head { record_count: count, ..head }, batch.head);
+                    assert_eq!(crate::records::BatchHeader { record_count: count, ..head }, batch.head);
                     let after: Vec<Record> = left.records(1 << 20).unwrap().map(Result::unwrap).collect();
                     assert_eq!(after, expected);
                 }

@@ -31,7 +31,7 @@ fn write(records: &[Owned], compression: Compression, producer: Option<Producer>
     BytesMut::from(&batch[..])
 }
 
-fn read(bytes: &[u8]) -> Result<(Head, Vec<Owned>), RecordsError> {
+fn read(bytes: &[u8]) -> Result<(BatchHeader, Vec<Owned>), RecordsError> {
     let batches: Vec<Batch> = Batches::new(Bytes::copy_from_slice(bytes)).collect::<Result<_, _>>()?;
     let [batch] = &batches[..] else { panic!("one batch, not {}", batches.len()) };
     batch.check_dense()?;
@@ -210,7 +210,7 @@ fn a_little_that_becomes_much_is_refused_at_the_limit() {
         let bomb = sealed(compression, 1, &compress::compress(compression, &zeros).expect("it compresses"));
         let error = bomb.records(1 << 20).map(|_| ()).expect_err("too much");
         assert_eq!(error, RecordsError::TooLarge { bytes_max: 1 << 20 }, "{compression:?}");
-        assert_eq!(error.fault(), Fault::TooLarge);
+        assert_eq!(error.fault(), RecordsErrorKind::TooLarge);
     }
 }
 
@@ -316,11 +316,11 @@ fn a_batch_of_another_format_is_told() {
     let mut batch = write(&some_records(&mut SmallRng::seed_from_u64(5)), Compression::None, None);
     batch[16] = 1;
     let error = read(&batch).map(|_| ()).expect_err("another magic");
-    assert_eq!((error.fault(), error), (Fault::Version, RecordsError::Magic(1)));
+    assert_eq!((error.fault(), error), (RecordsErrorKind::Version, RecordsError::Magic(1)));
     let unknown = sealed(Compression::None, 1, &[]).head;
-    let unknown = Head { attributes: 5, ..unknown };
+    let unknown = BatchHeader { attributes: 5, ..unknown };
     let error = unknown.compression().expect_err("there is no fifth");
-    assert_eq!((error.fault(), error), (Fault::Compression, RecordsError::Compression(5)));
+    assert_eq!((error.fault(), error), (RecordsErrorKind::Compression, RecordsError::Compression(5)));
 }
 
 /// A compacted batch keeps its offsets; a producer's has them all.

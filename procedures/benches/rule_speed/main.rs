@@ -8,7 +8,7 @@ use std::{fmt::Write, hint::black_box, sync::Arc};
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tollgate_procedures::{
-    rules::language::{Compiler, Entity, EventHistory, Facts, Names, Observations, Program, Variable},
+    rules::language::{Compiler, Entity, EventHistory, RuleInputs, Names, Observations, Program, Variable},
     transit::metro,
 };
 use tollgate_schema::{
@@ -77,7 +77,7 @@ struct Stored<'s> {
     key: i64,
 }
 
-impl Facts for Stored<'_> {
+impl RuleInputs for Stored<'_> {
     fn is_known(&self, _: usize) -> bool {
         true
     }

@@ -5,7 +5,7 @@
 
 use super::{
     has_tables,
-    producers::{self, Admission, Claim, NO_OFFSET},
+    producers::{self, Admission, ProducerBatch, NO_OFFSET},
     tables::{Tables, TollgateBatches, TollgateBatchesRef, TollgateLogs, TollgateLogsRef},
 };
 use crate::{
@@ -254,7 +254,7 @@ fn append_once(tx: &mut Tx<'_>, call: LogAppend) -> Result<Appended, Abort> {
     if count < 1 {
         return Err(Abort::user("a batch has records"));
     }
-    let claim = (producer >= 0).then_some(Claim { topic, part, producer, epoch, sequence, count });
+    let claim = (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count });
     let known = claim.as_ref().map(|claim| producers::admit(tx, claim));
     let (admission, mut base_offset) = known.unwrap_or((Admission::New, NO_OFFSET));
     if admission == Admission::New {

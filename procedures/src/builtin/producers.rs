@@ -11,7 +11,7 @@ use tollgate_schema::store::WriteError;
 
 /// A batch that a producer numbered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Claim {
+pub struct ProducerBatch {
     pub topic: i64,
     pub part: i32,
     pub producer: i64,
@@ -41,7 +41,7 @@ pub const NO_OFFSET: i64 = -1;
 
 /// A batch that was taken. Eight of its sixteen bytes are sequences, eight the offset; little-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Taken {
+struct AcceptedBatch {
     first: i32,
     last: i32,
     base_offset: i64,
@@ -51,7 +51,7 @@ struct Taken {
 const BATCHES_KEPT: usize = 5;
 const TAKEN_BYTES: usize = 16;
 
-impl Claim {
+impl ProducerBatch {
     fn last(&self) -> i32 {
         // Behind the last number comes 0.
         (i64::from(self.sequence) + i64::from(self.count) - 1).rem_euclid(1 << 31) as i32
@@ -59,7 +59,7 @@ impl Claim {
 }
 
 /// Looks the batch up; one that came before has the offset that it got then.
-pub fn admit(tx: &Tx<'_>, claim: &Claim) -> (Admission, i64) {
+pub fn admit(tx: &Tx<'_>, claim: &ProducerBatch) -> (Admission, i64) {
     let known = tx.read();
     let Some(known) = known.tollgate_producers().get(claim.topic, claim.part, claim.producer) else {
         return (Admission::New, NO_OFFSET);
@@ -72,7 +72,7 @@ pub fn admit(tx: &Tx<'_>, claim: &Claim) -> (Admission, i64) {
         };
         return (admission, NO_OFFSET);
     }
-    let batches: Vec<Taken> = taken(known.batches()).collect();
+    let batches: Vec<AcceptedBatch> = taken(known.batches()).collect();
     let same = batches.iter().find(|batch| (batch.first, batch.last) == (claim.sequence, claim.last()));
     if let Some(batch) = same {
         return (Admission::Repeated, batch.base_offset);
@@ -85,14 +85,14 @@ pub fn admit(tx: &Tx<'_>, claim: &Claim) -> (Admission, i64) {
 }
 
 /// Notes that a batch was taken, and which offset it got.
-pub fn keep(tx: &mut Tx<'_>, claim: &Claim, base_offset: i64) -> Result<(), WriteError> {
-    let mut batches: Vec<Taken> = Vec::with_capacity(BATCHES_KEPT + 1);
+pub fn keep(tx: &mut Tx<'_>, claim: &ProducerBatch, base_offset: i64) -> Result<(), WriteError> {
+    let mut batches: Vec<AcceptedBatch> = Vec::with_capacity(BATCHES_KEPT + 1);
     let read = tx.read();
     let known = read.tollgate_producers().get(claim.topic, claim.part, claim.producer);
     if let Some(known) = known.filter(|known| known.epoch() == claim.epoch) {
         batches.extend(taken(known.batches()));
     }
-    batches.push(Taken { first: claim.sequence, last: claim.last(), base_offset });
+    batches.push(AcceptedBatch { first: claim.sequence, last: claim.last(), base_offset });
     let kept = &batches[batches.len().saturating_sub(BATCHES_KEPT)..];
     let mut bytes = Vec::with_capacity(BATCHES_KEPT * TAKEN_BYTES);
     for batch in kept {
@@ -111,13 +111,13 @@ pub fn keep(tx: &mut Tx<'_>, claim: &Claim, base_offset: i64) -> Result<(), Writ
     tx.tollgate_producers().upsert(row).map(|_| ())
 }
 
-fn taken(bytes: &[u8]) -> impl Iterator<Item = Taken> {
+fn taken(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {
     let (batches, rest) = bytes.as_chunks::<TAKEN_BYTES>();
     assert!(rest.is_empty(), "whole batches are kept");
     batches.iter().map(|batch| {
         let at = |from: usize| i32::from_le_bytes(batch[from..from + 4].try_into().expect("four bytes"));
         let base_offset = i64::from_le_bytes(batch[8..].try_into().expect("eight bytes"));
-        Taken { first: at(0), last: at(4), base_offset }
+        AcceptedBatch { first: at(0), last: at(4), base_offset }
     })
 }
 
@@ -137,7 +137,7 @@ mod tests {
     }
 
     impl Model {
-        fn expect(&self, claim: &Claim) -> (Admission, i64) {
+        fn expect(&self, claim: &ProducerBatch) -> (Admission, i64) {
             if claim.epoch < self.epoch {
                 return (Admission::Fenced, -1);
             }
@@ -185,7 +185,7 @@ mod tests {
                 _ => {}
             }
             let (topic, part, producer) = key;
-            let claim = Claim { topic, part, producer, epoch, sequence, count };
+            let claim = ProducerBatch { topic, part, producer, epoch, sequence, count };
             let mut tx = Tx::new(&mut store, &FIRST_TABLES, n, 0);
             let found = admit(&tx, &claim);
             assert_eq!(found, model.expect(&claim), "{claim:?} after {:?}", model.sent.last());

@@ -2,7 +2,7 @@
 
 use super::{Registry, RegistryError};
 use crate::{
-    rules::{Finding, PackError, SCHEMA_FILE, warnings},
+    rules::{Diagnostic, PackError, SCHEMA_FILE, warnings},
     schema_change::{SchemaChange, SchemaChangeError},
 };
 use tollgate_schema::{catalog::PackDef, ddl::DdlError};
@@ -11,7 +11,7 @@ use tollgate_schema::{catalog::PackDef, ddl::DdlError};
 ///
 /// # Errors
 /// Returns all findings if at least one of them is an error.
-pub fn check_pack(registry: &Registry, pack: &PackDef) -> Result<(Registry, Vec<Finding>), Vec<Finding>> {
+pub fn check_pack(registry: &Registry, pack: &PackDef) -> Result<(Registry, Vec<Diagnostic>), Vec<Diagnostic>> {
     match SchemaChange::by_pack(registry, pack, 0) {
         Ok((change, _)) => {
             let after = change.after();
@@ -23,10 +23,10 @@ pub fn check_pack(registry: &Registry, pack: &PackDef) -> Result<(Registry, Vec<
         }
         Err(SchemaChangeError::Registry(RegistryError::Pack(PackError::Invalid { found, .. }))) => Err(found),
         Err(SchemaChangeError::Ddl(DdlError { message, .. }) | SchemaChangeError::Declaration(message)) => {
-            Err(vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)])
+            Err(vec![Diagnostic::of_file(SCHEMA_FILE, 1, 1, message)])
         }
         Err(SchemaChangeError::Registry(error)) => {
-            Err(vec![Finding::of_file(SCHEMA_FILE, 1, 1, error.to_string())])
+            Err(vec![Diagnostic::of_file(SCHEMA_FILE, 1, 1, error.to_string())])
         }
     }
 }

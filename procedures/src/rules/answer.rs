@@ -1,6 +1,6 @@
 //! The answer to an event as JSON, with the members that its policy names, in their order.
 
-use super::model::{EventTable, Outputs, Told, iso};
+use super::model::{EventTable, Outputs, OutputField, iso};
 use tollgate_schema::{codec::ParamReader, value::Value};
 
 /// Appends the answer to `out`. `values`: the row that the policy's procedure answered with; `reply_ms`:
@@ -17,8 +17,8 @@ pub fn write_json(outputs: &Outputs, values: &[Value], reply_ms: f64, out: &mut 
 /// looks.
 pub fn former_json(names: &[String], values: &[Value]) -> Vec<u8> {
     let told = |(position, value): (usize, &Value)| match value {
-        Value::Varchar(text) if serde_json::from_str::<Vec<String>>(text).is_ok() => Told::Reasons,
-        _ => Told::Value(position),
+        Value::Varchar(text) if serde_json::from_str::<Vec<String>>(text).is_ok() => OutputField::Reasons,
+        _ => OutputField::Value(position),
     };
     let mut out = Vec::new();
     write_members(
@@ -31,7 +31,7 @@ pub fn former_json(names: &[String], values: &[Value]) -> Vec<u8> {
 }
 
 fn write_members<'a>(
-    members: impl Iterator<Item = (&'a str, Told)>,
+    members: impl Iterator<Item = (&'a str, OutputField)>,
     values: &[Value],
     reply_ms: f64,
     out: &mut Vec<u8>,
@@ -44,7 +44,7 @@ fn write_members<'a>(
         }
         write(&name, out);
         out.push(b':');
-        if told == Told::ReplyMillis {
+        if told == OutputField::ReplyMillis {
             write(&reply_ms, out);
             continue;
         }

@@ -1,7 +1,7 @@
 //! Memory that one decision leaves for the next. The allocator hands out its blocks in turn, so a dozen
 //! allocations for each decision would sweep the processor's caches. No decision reads what another has left.
 
-use super::{language::Observations, model::Texts, stored::Decided};
+use super::{language::Observations, model::Texts, stored::IdentifiedDecision};
 use std::{borrow::Cow, cell::Cell, mem::take};
 use tollgate_schema::value::Value;
 
@@ -37,7 +37,7 @@ impl Buffers {
 
     /// Takes back what a decision has taken.
     #[inline]
-    pub(super) fn reclaim(&mut self, Decided { decision, .. }: &mut Decided<'_>) {
+    pub(super) fn reclaim(&mut self, IdentifiedDecision { decision, .. }: &mut IdentifiedDecision<'_>) {
         let judgement = &mut decision.judgement;
         std::mem::swap(&mut self.event, &mut decision.event);
         std::mem::swap(&mut self.reasons, &mut judgement.reasons);

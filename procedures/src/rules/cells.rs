@@ -2,8 +2,8 @@
 //! memory that the caller lends. Never knows: how the decision came about.
 
 use super::{
-    model::{Texts, Told, push_hex},
-    stored::Decided,
+    model::{Texts, OutputField, push_hex},
+    stored::IdentifiedDecision,
 };
 use std::{borrow::Cow, fmt::Write as _};
 use tollgate_schema::{
@@ -27,29 +27,29 @@ pub(super) enum ListForm {
     Text,
 }
 
-impl Decided<'_> {
+impl IdentifiedDecision<'_> {
     #[inline(always)]
-    pub(super) fn tell<'a>(&'a self, told: Told, form: ListForm, scratch: &'a mut String) -> Cell<'a> {
+    pub(super) fn tell<'a>(&'a self, told: OutputField, form: ListForm, scratch: &'a mut String) -> Cell<'a> {
         let judgement = &self.decision.judgement;
         let value = |value| Cell::Value(Cow::Owned(value));
         let text = |text: &'a Option<Cow<'_, str>>| text.as_deref().map_or(value(Value::Null), Cell::Text);
         match told {
-            Told::Value(position) => Cell::Value(Cow::Borrowed(&self.decision.event[position])),
-            Told::Id => composed(scratch, |out| push_hex(&self.id, out)),
-            Told::At => value(Value::Timestamp(self.decision.decided_us)),
-            Told::Score => value(judgement.score.into()),
-            Told::Level => text(&judgement.level),
-            Told::Action => Cell::Text(&judgement.action),
-            Told::Severity => text(&judgement.severity),
-            Told::Reasons => form.cell(&judgement.reasons, scratch),
-            Told::Advice => form.cell(&judgement.advice, scratch),
-            Told::Rules => composed(scratch, |out| form.push_names(&judgement.rules, out)),
-            Told::Customer => text(&judgement.customer),
-            Told::Coverage => value(i16::from(judgement.coverage).into()),
-            Told::Ruleset => composed(scratch, |out| {
+            OutputField::Value(position) => Cell::Value(Cow::Borrowed(&self.decision.event[position])),
+            OutputField::Id => composed(scratch, |out| push_hex(&self.id, out)),
+            OutputField::At => value(Value::Timestamp(self.decision.decided_us)),
+            OutputField::Score => value(judgement.score.into()),
+            OutputField::Level => text(&judgement.level),
+            OutputField::Action => Cell::Text(&judgement.action),
+            OutputField::Severity => text(&judgement.severity),
+            OutputField::Reasons => form.cell(&judgement.reasons, scratch),
+            OutputField::Advice => form.cell(&judgement.advice, scratch),
+            OutputField::Rules => composed(scratch, |out| form.push_names(&judgement.rules, out)),
+            OutputField::Customer => text(&judgement.customer),
+            OutputField::Coverage => value(i16::from(judgement.coverage).into()),
+            OutputField::Ruleset => composed(scratch, |out| {
                 write!(out, "{}", self.decision.ruleset).expect("a String takes all text")
             }),
-            Told::ReplyMillis => value(Value::Null),
+            OutputField::ReplyMillis => value(Value::Null),
         }
     }
 }
@@ -71,12 +71,12 @@ impl Cell<'_> {
     /// Texts for people are cut to the column's width: an event must not fail because it hits many rules. The
     /// stored decision has all of them.
     #[inline]
-    pub(super) fn put_into(self, told: Told, writer: ColumnWriter<'_>) -> Result<(), RowError> {
+    pub(super) fn put_into(self, told: OutputField, writer: ColumnWriter<'_>) -> Result<(), RowError> {
         match (self, writer.column.column_type) {
             (Cell::Value(value), _) if value.is_null() && !writer.column.nullable => writer.put_text(""),
             (Cell::Value(value), _) => writer.put_value(&value),
             (Cell::Text(text), Type::Varchar { max, in_bytes })
-                if told.is_list() || matches!(told, Told::Customer | Told::Severity) =>
+                if told.is_list() || matches!(told, OutputField::Customer | OutputField::Severity) =>
             {
                 let end = match in_bytes || text.len() <= max as usize {
                     true => text.floor_char_boundary(max as usize),

@@ -19,12 +19,12 @@ pub use models::model_files;
 
 use super::{
     definition::{HttpDefinition, PolicyDefinition},
-    finding::{Finding, Findings},
+    finding::{Diagnostic, Diagnostics},
     guards, is_attachment,
     language::{Compiler, budget},
     model::{
-        DataSources, DecisionCounters, Declines, HttpDoor, KafkaDoor, ListUse, Outputs, Policy, PolicyId,
-        PolicyStats, RuleLogic, Ruleset, Told, Trigger, is_server_path, reads_elsewhere, rule_positions,
+        DataSources, DecisionCounters, Declines, HttpEndpoint, KafkaEndpoint, ListUse, Outputs, Policy, PolicyId,
+        PolicyStats, RuleLogic, Ruleset, OutputField, Trigger, is_server_path, reads_elsewhere, rule_positions,
     },
     shadow,
 };
@@ -32,7 +32,7 @@ use event::EventColumns;
 use rustc_hash::FxBuildHasher;
 use sha2::{Digest, Sha256};
 use std::hash::BuildHasher;
-use surroundings::Surroundings;
+use surroundings::CompileContext;
 pub use timing::length_us;
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
@@ -45,7 +45,7 @@ use toml::Spanned;
 pub struct CompiledPack {
     pub ruleset: Ruleset,
     pub policies: Vec<Policy>,
-    pub warnings: Vec<Finding>,
+    pub warnings: Vec<Diagnostic>,
 }
 
 /// A file of test cases: `assess.test.toml` has those of the policy in `assess.toml`.
@@ -79,18 +79,18 @@ pub fn ruleset(pack: &PackDef) -> Ruleset {
 }
 
 /// Compiles a pack over the tables that it finds. An error: all that was found, at least one error among it.
-pub fn compile(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Finding>> {
+pub fn compile(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Diagnostic>> {
     budget::limit(budget::SETUP_STEPS, || compile_policies(catalog, pack)).unwrap_or_else(|error| {
         let file = pack.files.iter().map(|(name, _)| name.as_str()).find(|name| is_policy(name));
         let message = format!(
             "evaluating the pack's constant expressions and score formulas takes more than {} steps; simplify them",
             error.steps
         );
-        Err(vec![Finding::of_file(file.unwrap_or_default(), 1, 1, message)])
+        Err(vec![Diagnostic::of_file(file.unwrap_or_default(), 1, 1, message)])
     })
 }
 
-fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Finding>> {
+fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Diagnostic>> {
     let mut found = Vec::new();
     let mut definitions = Vec::new();
     for (file, text) in pack.files.iter().filter(|(name, _)| is_policy(name)) {
@@ -99,20 +99,20 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
             Err(error) => {
                 let at = error.span().map_or(0, |span| span.start);
                 let message = error.message().trim().replace('\n', "; ");
-                Findings::new(file, text, &mut found).error(at, message);
+                Diagnostics::new(file, text, &mut found).error(at, message);
             }
         }
     }
     if definitions.is_empty() && found.is_empty() {
         let file = pack.files.first().map_or("", |(name, _)| name);
-        Findings::new(file, "", &mut found)
+        Diagnostics::new(file, "", &mut found)
             .error(0, "the pack has no policy: a .toml file with `policy = …`");
     }
-    let surroundings = Surroundings::new(catalog, pack, definitions.iter().map(|(_, _, policy)| policy));
+    let surroundings = CompileContext::new(catalog, pack, definitions.iter().map(|(_, _, policy)| policy));
     let ruleset = ruleset(pack);
     let mut policies: Vec<Policy> = Vec::new();
     for (file, text, definition) in &definitions {
-        let mut findings = Findings::new(file, text, &mut found);
+        let mut findings = Diagnostics::new(file, text, &mut found);
         let name = &definition.policy;
         if policies.iter().any(|known| known.id.name == *name.get_ref()) {
             findings.error(name.span().start, format!("the pack has two policies {}", name.get_ref()));
@@ -139,15 +139,15 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
 }
 
 /// What the DDL that brings a pack could not say: names in it are plain.
-pub(super) fn misnamed(pack: &PackDef) -> Vec<Finding> {
+pub(super) fn misnamed(pack: &PackDef) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for (file, text, definition) in definitions_of(pack) {
-        check_names(&definition, &mut Findings::new(file, text, &mut found));
+        check_names(&definition, &mut Diagnostics::new(file, text, &mut found));
     }
     found
 }
 
-fn check_names(definition: &PolicyDefinition, findings: &mut Findings<'_>) {
+fn check_names(definition: &PolicyDefinition, findings: &mut Diagnostics<'_>) {
     let procedure = definition.procedure.as_ref().unwrap_or(&definition.policy);
     let topic = definition.kafka.as_ref().map(|kafka| ("topic", &kafka.topic));
     for (what, name) in [("procedure", procedure)].into_iter().chain(topic) {
@@ -205,9 +205,9 @@ const ALERT: &str = "ALERT";
 
 /// One policy under way.
 struct PolicyCompiler<'a> {
-    surroundings: &'a Surroundings<'a>,
+    surroundings: &'a CompileContext<'a>,
     definition: &'a PolicyDefinition,
-    findings: Findings<'a>,
+    findings: Diagnostics<'a>,
     /// Only the rules are compiled that run so long after the decision; `None`: those that decide.
     delay_us: Option<i64>,
 }
@@ -341,23 +341,23 @@ impl PolicyCompiler<'_> {
         otherwise.and_then(|otherwise| otherwise.past_deadline.as_deref()).unwrap_or(UNJUDGED).to_string()
     }
 
-    fn answer(&mut self, event: &EventColumns, has_score: bool) -> Vec<(String, Told)> {
+    fn answer(&mut self, event: &EventColumns, has_score: bool) -> Vec<(String, OutputField)> {
         let declared = self.definition.http.as_ref().and_then(|http| http.answer.as_ref());
         let Some(declared) = declared else {
             let names = ["id", "action", "score", "level", "severity", "reasons", "customer"];
             let told = [
-                Told::Id,
-                Told::Action,
-                Told::Score,
-                Told::Level,
-                Told::Severity,
-                Told::Reasons,
-                Told::Customer,
+                OutputField::Id,
+                OutputField::Action,
+                OutputField::Score,
+                OutputField::Level,
+                OutputField::Severity,
+                OutputField::Reasons,
+                OutputField::Customer,
             ];
-            let is_told = |told: &Told| match told {
-                Told::Score | Told::Level => has_score,
-                Told::Severity => self.definition.rules.iter().any(|rule| rule.severity.is_some()),
-                Told::Customer => self.definition.rules.iter().any(|rule| rule.customer.is_some()),
+            let is_told = |told: &OutputField| match told {
+                OutputField::Score | OutputField::Level => has_score,
+                OutputField::Severity => self.definition.rules.iter().any(|rule| rule.severity.is_some()),
+                OutputField::Customer => self.definition.rules.iter().any(|rule| rule.customer.is_some()),
                 _ => true,
             };
             let members = names.map(str::to_string).into_iter().zip(told);
@@ -373,13 +373,13 @@ impl PolicyCompiler<'_> {
     }
 
     /// `decision.score`, or one of the event's values.
-    fn told(&mut self, event: &EventColumns, source: &Spanned<String>) -> Option<Told> {
+    fn told(&mut self, event: &EventColumns, source: &Spanned<String>) -> Option<OutputField> {
         let text = source.get_ref();
-        let known = Told::NAMES.into_iter().find(|(name, _)| name == text).map(|(_, told)| told);
-        let value = || event.table.names.iter().position(|name| name == text).map(Told::Value);
+        let known = OutputField::NAMES.into_iter().find(|(name, _)| name == text).map(|(_, told)| told);
+        let value = || event.table.names.iter().position(|name| name == text).map(OutputField::Value);
         let told = known.or_else(value);
         if told.is_none() {
-            let names = Told::NAMES.into_iter().map(|(name, _)| name);
+            let names = OutputField::NAMES.into_iter().map(|(name, _)| name);
             let hint = did_you_mean(text, names.chain(event.table.names.iter().map(String::as_str)));
             let message = format!("there is no '{text}': decision.score, or a value of the event{hint}");
             self.findings.error(source.span().start, message);
@@ -387,7 +387,7 @@ impl PolicyCompiler<'_> {
         told
     }
 
-    fn http(&mut self, event: &EventColumns) -> Option<HttpDoor> {
+    fn http(&mut self, event: &EventColumns) -> Option<HttpEndpoint> {
         let http = self.definition.http.as_ref()?;
         let path = http.path.get_ref();
         if !path.starts_with('/') || path.contains(['{', '}', '?', '#', ' ']) {
@@ -397,14 +397,14 @@ impl PolicyCompiler<'_> {
             let message = format!("the server itself answers at {path}; choose another path");
             self.findings.error(http.path.span().start, message);
         }
-        Some(HttpDoor {
+        Some(HttpEndpoint {
             path: path.clone(),
             inputs: self.inputs(event, http.body.as_ref()),
             ..Default::default()
         })
     }
 
-    fn kafka(&mut self, event: &EventColumns) -> Option<KafkaDoor> {
+    fn kafka(&mut self, event: &EventColumns) -> Option<KafkaEndpoint> {
         let kafka = self.definition.kafka.as_ref()?;
         let topic = kafka.topic.get_ref().clone();
         let on_error = kafka.on_error.as_ref().and_then(|word| {
@@ -413,7 +413,7 @@ impl PolicyCompiler<'_> {
                 .map_err(|message: String| self.findings.error(word.span().start, message))
                 .ok()
         });
-        Some(KafkaDoor {
+        Some(KafkaEndpoint {
             topic,
             on_error,
             format: Default::default(),

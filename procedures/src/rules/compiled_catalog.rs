@@ -1,7 +1,7 @@
 //! A catalogue with what its packs are compiled to. They are compiled here, once, for all who need it then:
 //! the check of a schema change, what is said of its rules, and the registry that runs them.
 
-use super::{CompiledPack, Finding, Policies, Policy, compile, decide, labels};
+use super::{CompiledPack, Diagnostic, Policies, Policy, compile, decide, labels};
 use crate::procedure::Procedure;
 use std::{ops::Deref, sync::Arc};
 use tollgate_schema::catalog::{Catalog, PackDef};
@@ -11,7 +11,7 @@ use tollgate_schema::catalog::{Catalog, PackDef};
 pub struct CompiledCatalog {
     catalog: Arc<Catalog>,
     /// In the catalogue's order; of a pack that can't run, all that was found.
-    packs: Arc<[Result<PackProcedures, Vec<Finding>>]>,
+    packs: Arc<[Result<PackProcedures, Vec<Diagnostic>>]>,
 }
 
 impl CompiledCatalog {
@@ -21,7 +21,7 @@ impl CompiledCatalog {
     }
 
     /// Its packs, each with what it gives a server.
-    pub(crate) fn packs(&self) -> impl Iterator<Item = (&PackDef, &Result<PackProcedures, Vec<Finding>>)> {
+    pub(crate) fn packs(&self) -> impl Iterator<Item = (&PackDef, &Result<PackProcedures, Vec<Diagnostic>>)> {
         self.catalog.packs.iter().zip(&self.packs[..])
     }
 }
@@ -47,7 +47,7 @@ pub(crate) struct PackProcedures {
     /// Each procedure, with its policy if it is a decision procedure.
     pub(crate) procedures: Vec<(Arc<Procedure>, Option<Arc<Policy>>)>,
     /// Compiler warnings.
-    pub(crate) warnings: Vec<Finding>,
+    pub(crate) warnings: Vec<Diagnostic>,
 }
 
 impl PackProcedures {
@@ -64,7 +64,7 @@ impl PackProcedures {
 }
 
 /// Compiles a pack and builds the procedures of its policies.
-pub(crate) fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProcedures, Vec<Finding>> {
+pub(crate) fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProcedures, Vec<Diagnostic>> {
     let CompiledPack { policies, warnings, .. } = compile(catalog, pack)?;
     let policies: Vec<_> = policies.into_iter().map(Arc::new).collect();
     let own = policies.iter().filter(|policy| policy.keeps_decisions());

@@ -3,10 +3,10 @@
 //! Only a new pack with a mistake is refused at a start, too.
 
 use super::{
-    CompiledCatalog, Finding, PackError, PackProcedures, SCHEMA_FILE,
+    CompiledCatalog, Diagnostic, PackError, PackProcedures, SCHEMA_FILE,
     compile::{definitions_of, fit::ordering_time},
-    finding::Findings,
-    model::{EntityPath, Fill, ListUse, Matching, NO_LEVEL, Policies, Policy, PolicyId, Told, Trigger},
+    finding::Diagnostics,
+    model::{EntityPath, ColumnSource, ListUse, Matching, NO_LEVEL, Policies, Policy, PolicyId, OutputField, Trigger},
     pack_schema::{has_pack, schema_of},
     shadow, tokens,
 };
@@ -64,7 +64,7 @@ pub(crate) fn about_topic(
 }
 
 fn of_schema(pack: &PackDef, message: String) -> PackError {
-    PackError::Invalid { pack: pack.name.clone(), found: vec![Finding::of_file(SCHEMA_FILE, 1, 1, message)] }
+    PackError::Invalid { pack: pack.name.clone(), found: vec![Diagnostic::of_file(SCHEMA_FILE, 1, 1, message)] }
 }
 
 /// Refuses a change of a running server after which a policy could not do its work as it did.
@@ -120,7 +120,7 @@ fn check_bystanders(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<()
     // Few packs have any, so this is hardly ever compiled.
     let earlier = LazyCell::new(|| CompiledCatalog::from(before.clone()));
     for (pack, compiled) in after.packs().filter(|(pack, _)| has_pack(before, pack)) {
-        let is_new = |mistake: &Finding| {
+        let is_new = |mistake: &Diagnostic| {
             let mut known =
                 earlier.packs().filter(|(known, _)| known.name == pack.name).flat_map(|(_, it)| mistakes(it));
             known.all(|known| (&known.file, known.line) != (&mistake.file, mistake.line))
@@ -134,12 +134,12 @@ fn check_bystanders(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<()
 }
 
 /// As errors.
-fn mistakes(compiled: &Result<PackProcedures, Vec<Finding>>) -> impl Iterator<Item = Finding> {
+fn mistakes(compiled: &Result<PackProcedures, Vec<Diagnostic>>) -> impl Iterator<Item = Diagnostic> {
     let mistakes = compiled.iter().flat_map(|compiled| &compiled.warnings).filter(|found| found.is_mistake);
-    mistakes.map(|mistake| Finding { is_error: true, ..mistake.clone() })
+    mistakes.map(|mistake| Diagnostic { is_error: true, ..mistake.clone() })
 }
 
-fn refuse(pack: &PackDef, found: Vec<Finding>) -> Result<(), PackError> {
+fn refuse(pack: &PackDef, found: Vec<Diagnostic>) -> Result<(), PackError> {
     if found.is_empty() { Ok(()) } else { Err(PackError::Invalid { pack: pack.name.clone(), found }) }
 }
 
@@ -175,7 +175,7 @@ impl Conflict<'_> {
             if *definition.policy.get_ref() == policy.id.name {
                 let quoted = ['"', '\''].map(|quote| text.find(&format!("{quote}{}{quote}", self.about)));
                 let at = quoted.into_iter().flatten().min().unwrap_or(definition.policy.span().start);
-                Findings::new(file, text, &mut found).error(at, &self.message);
+                Diagnostics::new(file, text, &mut found).error(at, &self.message);
             }
         }
         PackError::Invalid { pack: pack.name.clone(), found }
@@ -307,10 +307,10 @@ fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'
         let table = catalog.table(table);
         for (column, fill) in table.columns.iter().zip(fills) {
             let texts: Vec<&str> = match (fill, &policy.logic.scoring) {
-                (Fill::Told(Told::Action), _) => {
+                (ColumnSource::Told(OutputField::Action), _) => {
                     policy.logic.actions.iter().map(|(action, _)| &**action).collect()
                 }
-                (Fill::Told(Told::Level), Some(scoring)) => {
+                (ColumnSource::Told(OutputField::Level), Some(scoring)) => {
                     let levels = scoring.levels.iter().map(|level| &*level.level);
                     levels.chain((scoring.coverage_min > 0).then_some(NO_LEVEL)).collect()
                 }

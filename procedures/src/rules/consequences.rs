@@ -6,11 +6,11 @@ use super::{
     ledgers::NewEntry,
     lists,
     model::{
-        Consequence, DecisionId, Ledger, LedgerKind, Policy, Rule, RuleLogic, clip, decision_id, hex, text_of,
+        SideEffect, DecisionId, Ledger, LedgerKind, Policy, Rule, RuleLogic, clip, decision_id, hex, text_of,
     },
     own_tables::Partitions,
     precedence,
-    stored::Decided,
+    stored::IdentifiedDecision,
 };
 use crate::{
     abort::Abort,
@@ -28,7 +28,7 @@ use tollgate_schema::{
 pub(super) fn draw_consequences(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
-    decided: &Decided<'_>,
+    decided: &IdentifiedDecision<'_>,
     hits: &[u16],
 ) -> Result<bool, Abort> {
     // Most rules write nothing.
@@ -42,7 +42,7 @@ pub(super) fn draw_consequences(
 fn draw_all(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
-    decided: &Decided<'_>,
+    decided: &IdentifiedDecision<'_>,
     hits: &[u16],
 ) -> Result<bool, Abort> {
     let mut has_changed = false;
@@ -57,7 +57,7 @@ fn consequences_of<'p>(
     logic: &'p RuleLogic,
     hits: &[u16],
     outcome: Outcome,
-) -> impl Iterator<Item = (Option<&'p Rule>, &'p Consequence)> {
+) -> impl Iterator<Item = (Option<&'p Rule>, &'p SideEffect)> {
     let rules = hits.iter().map(|hit| &logic.rules[usize::from(*hit)]);
     let ruling = precedence::ruling(logic, rules.clone(), outcome);
     // Of the rules that set a column, the first of the strongest counts.
@@ -69,9 +69,9 @@ fn consequences_of<'p>(
     let otherwise = logic.otherwise_consequences.iter().filter(|_| hits.is_empty()).map(|one| (None, one));
     let mut columns = Vec::new();
     of_rules.chain(otherwise).filter(move |(_, consequence)| match **consequence {
-        Consequence::Give { .. } => outcome == Outcome::Accept || !consequence.is_reward(),
-        Consequence::List { .. } => true,
-        Consequence::Set { entity, column, .. } => {
+        SideEffect::Give { .. } => outcome == Outcome::Accept || !consequence.is_reward(),
+        SideEffect::List { .. } => true,
+        SideEffect::Set { entity, column, .. } => {
             let is_first = !columns.contains(&(entity, column));
             columns.push((entity, column));
             is_first
@@ -86,10 +86,10 @@ pub(super) fn tell_consequences(
     outcome: Outcome,
     event: &[Value],
 ) -> Vec<String> {
-    let tell = |(rule, consequence): (Option<&Rule>, &Consequence)| {
+    let tell = |(rule, consequence): (Option<&Rule>, &SideEffect)| {
         let key = text_of(&event[consequence.key(&policy.sources.entities)])?;
         let what = match consequence {
-            Consequence::Give { entity, ledger, points, .. } => {
+            SideEffect::Give { entity, ledger, points, .. } => {
                 let holder = &policy.sources.entities[*entity];
                 let ledger = &holder.ledgers[*ledger];
                 let (holder, name, lasts) = (&holder.name, &ledger.name, span_text(ledger.lasts_us));
@@ -100,12 +100,12 @@ pub(super) fn tell_consequences(
                     }
                 }
             }
-            Consequence::List { list, value, lasts_us } => {
+            SideEffect::List { list, value, lasts_us } => {
                 let (column, list) = (&policy.event.names[*value], &policy.sources.lists[*list]);
                 list.matching.entry_of_event(&key)?;
                 format!("puts this {column} on the list {} for {}", list.name, span_text(*lasts_us))
             }
-            Consequence::Set { name, value, .. } => format!("sets {name} to {value}"),
+            SideEffect::Set { name, value, .. } => format!("sets {name} to {value}"),
         };
         Some(format!("{} {what}.", rule.map_or("[otherwise]", |rule| &rule.name)))
     };
@@ -115,9 +115,9 @@ pub(super) fn tell_consequences(
 fn draw(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
-    decided: &Decided<'_>,
+    decided: &IdentifiedDecision<'_>,
     rule: Option<&Rule>,
-    consequence: &Consequence,
+    consequence: &SideEffect,
 ) -> Result<bool, Abort> {
     let (event, now_us) = (&decided.decision.event, partitions.now_us);
     let key = &event[consequence.key(&policy.sources.entities)];
@@ -125,7 +125,7 @@ fn draw(
     let (name, reason) =
         (rule.map_or("", |rule| &rule.name), rule.and_then(|rule| rule_reason(&policy.logic, rule, decided)));
     match *consequence {
-        Consequence::Give { entity, ledger, points, counterpart, .. } => {
+        SideEffect::Give { entity, ledger, points, counterpart, .. } => {
             let ledger = &policy.sources.entities[entity].ledgers[ledger];
             let counterpart = counterpart.map(|value| text_of(&event[value]).unwrap_or_default());
             let entry = NewEntry {
@@ -141,14 +141,14 @@ fn draw(
             };
             ledger.give(&mut partitions.of(key), entry)
         }
-        Consequence::List { list, lasts_us, .. } => {
+        SideEffect::List { list, lasts_us, .. } => {
             let list = &policy.sources.lists[list];
             let Some(entry) = &list.matching.entry_of_event(&holder) else { return Ok(false) };
             let (until, reason) = (Some(now_us + lasts_us), Some(clip(reason.as_deref().unwrap_or(name))));
             let row = TollgateLists { list: &list.name, entry, until, reason, author: None, at: now_us };
             lists::put_for(partitions, &decided.id, row)
         }
-        Consequence::Set { entity, column, ref value, .. } => {
+        SideEffect::Set { entity, column, ref value, .. } => {
             let table = policy.sources.entities[entity].row.expect("it was checked");
             set_columns(partitions.of(key).store_mut(), table, key, [(column, value)], now_us)
         }
@@ -159,7 +159,7 @@ fn draw(
 fn entry_id(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
-    Decided { id, decision }: &Decided<'_>,
+    IdentifiedDecision { id, decision }: &IdentifiedDecision<'_>,
     rule: &str,
     entity: usize,
     ledger: &Ledger,
@@ -190,7 +190,7 @@ fn entry_id(
 fn rule_reason<'p>(
     logic: &'p RuleLogic,
     rule: &Rule,
-    Decided { decision, .. }: &Decided<'_>,
+    IdentifiedDecision { decision, .. }: &IdentifiedDecision<'_>,
 ) -> Option<Cow<'p, str>> {
     let (reason, seen) = (rule.reason?, Observations::decode(&logic.program, &decision.seen).ok()?);
     Some(logic.program.text(reason, &decision.event, decision.at_us, &seen))

@@ -8,13 +8,13 @@ use super::{
     consequences,
     evaluation::{self, Positions},
     event_parameters::{self, Event},
-    facts::{StoredFacts, Stores},
-    language::{Facts, budget},
+    facts::{StoreInputs, Stores},
+    language::{RuleInputs, budget},
     late, lifetimes,
-    model::{DataSources, DecisionId, EventTable, Judgement, Outputs, Policy, RuleLogic, Told},
+    model::{DataSources, DecisionId, EventTable, Evaluation, Outputs, Policy, RuleLogic, OutputField},
     output_rows,
     own_tables::{Partitions, random_id},
-    stored::{Circumstances, Decided, ShadowJudgement, StoredDecision},
+    stored::{DecisionExtras, IdentifiedDecision, ShadowEvaluation, StoredDecision},
     suppression,
 };
 use crate::{
@@ -64,7 +64,7 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
 
 /// Returns the first rule that hits. Most events fail the precondition and never reach this function.
 #[inline(never)]
-fn judge_first_hit(logic: &RuleLogic, event: &[Value], at_us: i64, facts: &StoredFacts<'_>) -> Option<usize> {
+fn judge_first_hit(logic: &RuleLogic, event: &[Value], at_us: i64, facts: &StoreInputs<'_>) -> Option<usize> {
     let seen = logic.program.observe(event, at_us, facts);
     let first = evaluation::judge(logic, event, at_us, &seen, &mut |_| false).hits().next()?;
     Some(logic.rule_position(first))
@@ -85,12 +85,12 @@ pub fn fallback_answer(
         event,
         evaluation::fallback(&policy.logic, reason),
         Vec::new(),
-        Circumstances::default(),
+        DecisionExtras::default(),
         now_us,
     );
-    let decided = Decided { id: id.unwrap_or_default(), decision };
+    let decided = IdentifiedDecision { id: id.unwrap_or_default(), decision };
     let value = |told| match told {
-        Told::Id if id.is_none() => Value::Null,
+        OutputField::Id if id.is_none() => Value::Null,
         told => decided.tell(told, ListForm::Json, &mut String::new()).into_value(),
     };
     Ok(policy.outputs.answer_columns().map(|(_, told)| value(told)).collect())
@@ -102,7 +102,7 @@ fn decide_here(
     tx: &mut Tx<'_>,
     parameters: &[u8],
     buffers: &mut Buffers,
-    answer: impl FnOnce(&Decided<'_>, &mut String),
+    answer: impl FnOnce(&IdentifiedDecision<'_>, &mut String),
 ) -> Result<(), Abort> {
     let mut event = event_parameters::read_event(
         &policy.event,
@@ -117,7 +117,7 @@ fn decide_here(
     }
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
     let (id, now_us, mut hits) = (id_for(&policy.sources, tx, &event), tx.now_us(), Positions::new());
-    let mut decided = Decided { id, decision: assess(policy, Stores::of(tx), event, &mut hits, buffers)? };
+    let mut decided = IdentifiedDecision { id, decision: assess(policy, Stores::of(tx), event, &mut hits, buffers)? };
     let (checkpoint, store) = (tx.checkpoint(), &mut [tx.store_mut()]);
     persist(
         policy,
@@ -137,7 +137,7 @@ fn decide_everywhere(
     tx: &mut MultiTx<'_>,
     parameters: &[u8],
     buffers: &mut Buffers,
-    answer: impl FnOnce(&Decided<'_>, &mut String),
+    answer: impl FnOnce(&IdentifiedDecision<'_>, &mut String),
 ) -> Result<(), Abort> {
     let (mut event, home) = (
         event_parameters::read_event(
@@ -164,7 +164,7 @@ fn decide_everywhere(
     let checkpoint = tx.checkpoint();
     let all: SmallVec<[&Store; 16]> = tx.stores().iter().map(|store| &**store).collect();
     let stores = Stores { home: all[home], all: &all, now_us, checkpoint };
-    let mut decided = Decided { id, decision: assess(policy, stores, event, &mut hits, buffers)? };
+    let mut decided = IdentifiedDecision { id, decision: assess(policy, stores, event, &mut hits, buffers)? };
     drop(all);
     persist(policy, &mut Partitions::all(tx, &policy.sources), &decided, &hits, &mut buffers.text)?;
     tx.decision = decided.for_counters(&hits);
@@ -188,7 +188,7 @@ fn repeated(
     event_table: &EventTable,
     tx: &mut Tx<'_>,
     event: &Event,
-) -> Result<Option<Box<Decided<'static>>>, Abort> {
+) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
     event.id.map_or(Ok(None), |id| decided_before(event_table, tx, event, id))
 }
 
@@ -197,7 +197,7 @@ fn decided_before(
     tx: &mut Tx<'_>,
     event: &Event,
     id: DecisionId,
-) -> Result<Option<Box<Decided<'static>>>, Abort> {
+) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
     let read = tx.read();
     let Some(known) = read.tollgate_decisions().get(&id) else { return Ok(None) };
     let mut known = StoredDecision::read(known.decision())?.into_owned();
@@ -221,16 +221,16 @@ fn decided_before(
         )));
     }
     known.event = values;
-    Ok(Some(Box::new(Decided { id, decision: known })))
+    Ok(Some(Box::new(IdentifiedDecision { id, decision: known })))
 }
 
 #[inline(always)]
 fn new_decision<'a>(
     policy: &'a Policy,
     event: Event,
-    judgement: Judgement<'a>,
+    judgement: Evaluation<'a>,
     seen: Vec<u8>,
-    circumstances: Circumstances<'a>,
+    circumstances: DecisionExtras<'a>,
     now_us: i64,
 ) -> StoredDecision<'a> {
     StoredDecision {
@@ -257,11 +257,11 @@ fn assess<'p>(
     buffers: &mut Buffers,
 ) -> Result<StoredDecision<'p>, Abort> {
     let (facts, Stores { home, now_us, .. }) =
-        (StoredFacts::new(&policy.sources, stores, &event.values), stores);
+        (StoreInputs::new(&policy.sources, stores, &event.values), stores);
     let is_muted = suppression::muting(&policy.event, &policy.sources, home, &event.values, now_us);
     let (judgement, hits) =
         evaluation::evaluate(&policy.logic, &event.values, event.at_us, &facts, is_muted, buffers)?;
-    let circumstances = Circumstances {
+    let circumstances = DecisionExtras {
         muted: hits.muted.iter().map(|hit| Cow::from(&policy.logic.rules[usize::from(*hit)].name)).collect(),
         row_values: row_values(&policy.sources, home, &facts),
         shadow: policy
@@ -290,7 +290,7 @@ pub(super) fn judge_unasked(
     let mut decision =
         assess(policy, partitions.seen_from(home, &all), event, &mut hits, &mut Buffers::default())?;
     decision.judgement.outcome = outcome;
-    let decided = Decided { id, decision };
+    let decided = IdentifiedDecision { id, decision };
     let has_changed = consequences::draw_consequences(policy, partitions, &decided, &hits)?;
     if !hits.is_empty() && (has_changed || policy.trigger.schedule.is_none()) {
         output_rows::alert(&policy.outputs, &mut partitions.at(home), &decided)?;
@@ -298,7 +298,7 @@ pub(super) fn judge_unasked(
     Ok(has_changed)
 }
 
-fn row_values(sources: &DataSources, store: &Store, facts: &impl Facts) -> Vec<(i64, Option<Value>)> {
+fn row_values(sources: &DataSources, store: &Store, facts: &impl RuleInputs) -> Vec<(i64, Option<Value>)> {
     let mut values = Vec::new();
     for (position, entity) in sources.entities.iter().enumerate() {
         let Some(table) = entity.row.filter(|_| !entity.row_columns.is_empty()) else { continue };
@@ -313,11 +313,11 @@ fn row_values(sources: &DataSources, store: &Store, facts: &impl Facts) -> Vec<(
 fn persist(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
-    decided: &Decided<'_>,
+    decided: &IdentifiedDecision<'_>,
     hits: &[u16],
     scratch: &mut String,
 ) -> Result<(), Abort> {
-    let Decided { id, decision } = decided;
+    let IdentifiedDecision { id, decision } = decided;
     let home = partitions.place_of(&decision.event[policy.event.home]);
     let overtaking = late::overtaking_decisions(policy, partitions, home, decision)?;
     let tx = &mut partitions.at(home);
@@ -346,7 +346,7 @@ fn answer_header(event_table: &EventTable, outputs: &Outputs) -> TableHeader {
 fn write_answer(
     outputs: &Outputs,
     header: &TableHeader,
-    decided: &Decided<'_>,
+    decided: &IdentifiedDecision<'_>,
     scratch: &mut String,
     results: &mut Results<'_>,
 ) {
@@ -360,7 +360,7 @@ fn write_answer(
     });
 }
 
-impl Decided<'_> {
+impl IdentifiedDecision<'_> {
     /// `hits`: the positions of the rules that count.
     #[inline(always)]
     fn for_counters(&self, hits: &[u16]) -> Decision {
@@ -376,7 +376,7 @@ impl Decided<'_> {
 
 impl RuleEvaluator for Policy {
     fn first_hit(&self, tx: &Tx<'_>, event: &[Value], at_us: i64) -> Result<Option<RuleHit>, Abort> {
-        let facts = StoredFacts::new(&self.sources, Stores::of(tx), event);
+        let facts = StoreInputs::new(&self.sources, Stores::of(tx), event);
         if !self.logic.program.may_hit(at_us, &facts) {
             return Ok(None);
         }
@@ -397,9 +397,9 @@ fn evaluate_shadow<'p>(
     stores: Stores<'_>,
     event: &[Value],
     at_us: i64,
-) -> ShadowJudgement<'p> {
+) -> ShadowEvaluation<'p> {
     let (facts, is_muted) = (
-        StoredFacts::new(&policy.sources, stores, event),
+        StoreInputs::new(&policy.sources, stores, event),
         suppression::muting(&policy.event, &policy.sources, stores.home, event, stores.now_us),
     );
     // Shadow rules must never make the live decision fail.
@@ -407,14 +407,14 @@ fn evaluate_shadow<'p>(
         evaluation::evaluate(&policy.logic, event, at_us, &facts, is_muted, &mut Buffers::default())
     else {
         let action = OVER_BUDGET.into();
-        return ShadowJudgement {
+        return ShadowEvaluation {
             ruleset: policy.id.ruleset,
             outcome: Outcome::Review,
             action,
             rules: Vec::new(),
         };
     };
-    ShadowJudgement {
+    ShadowEvaluation {
         ruleset: policy.id.ruleset,
         outcome: judgement.outcome,
         action: judgement.action,

@@ -23,13 +23,13 @@ pub(super) struct PolicyDefinition {
     pub(super) zone: Option<Spanned<String>>,
     pub(super) event: Option<EventDefinition>,
     #[serde(default)]
-    pub(super) entities: Members<Spanned<Short<EntityDefinition>>>,
+    pub(super) entities: Members<Spanned<Shorthand<EntityDefinition>>>,
     pub(super) http: Option<HttpDefinition>,
     pub(super) kafka: Option<KafkaDefinition>,
     pub(super) iso8583: Option<DialectDefinition>,
     pub(super) publish: Option<PublishDefinition>,
     #[serde(default)]
-    pub(super) lists: Members<Spanned<Short<ListDefinition>>>,
+    pub(super) lists: Members<Spanned<Shorthand<ListDefinition>>>,
     #[serde(default)]
     pub(super) penalties: Members<Spanned<LedgerDefinition>>,
     #[serde(default)]
@@ -109,7 +109,7 @@ pub(super) struct HttpDefinition {
     pub(super) format: Option<Spanned<String>>,
     #[serde(default)]
     pub(super) codes: Members<Spanned<String>>,
-    pub(super) body: Option<Members<Spanned<Short<InputDefinition>>>>,
+    pub(super) body: Option<Members<Spanned<Shorthand<InputDefinition>>>>,
     pub(super) answer: Option<Members<Spanned<String>>>,
 }
 
@@ -136,7 +136,7 @@ pub(super) struct KafkaDefinition {
     pub(super) topic: Spanned<String>,
     #[serde(default)]
     pub(super) format: Option<Spanned<String>>,
-    pub(super) record: Option<Members<Spanned<Short<InputDefinition>>>>,
+    pub(super) record: Option<Members<Spanned<Shorthand<InputDefinition>>>>,
     pub(super) on_error: Option<Spanned<String>>,
 }
 
@@ -299,10 +299,10 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Members<T> {
 
 /// A table, or the text that stands for one whose other keys are left out.
 #[derive(Debug)]
-pub(super) struct Short<T>(pub(super) T);
+pub(super) struct Shorthand<T>(pub(super) T);
 
-impl<'de, T: Deserialize<'de> + From<String>> Deserialize<'de> for Short<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Short<T>, D::Error> {
+impl<'de, T: Deserialize<'de> + From<String>> Deserialize<'de> for Shorthand<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Shorthand<T>, D::Error> {
         struct TextOrTable<T>(PhantomData<T>);
         impl<'de, T: Deserialize<'de> + From<String>> Visitor<'de> for TextOrTable<T> {
             type Value = T;
@@ -319,7 +319,7 @@ impl<'de, T: Deserialize<'de> + From<String>> Deserialize<'de> for Short<T> {
                 T::deserialize(MapAccessDeserializer::new(map))
             }
         }
-        deserializer.deserialize_any(TextOrTable(PhantomData)).map(Short)
+        deserializer.deserialize_any(TextOrTable(PhantomData)).map(Shorthand)
     }
 }
 

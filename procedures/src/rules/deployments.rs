@@ -7,7 +7,7 @@ use super::{
     guards::{self, ByRule, GuardRequest},
     is_attachment,
     language::span_text,
-    model::{Guard, OwnTables, Ruleset, clip, iso},
+    model::{Guard, SystemTables, Ruleset, clip, iso},
     own_tables::IndexKey,
     ruleset, sha256,
 };
@@ -310,7 +310,7 @@ pub(crate) fn history(store: &Store, pack: &str) -> Vec<Deployment> {
 
 /// Writes the line of the rules that are in force, if the history has none.
 pub(crate) fn begin_history(store: &mut Store, in_force: &Deployment) -> Result<(), Abort> {
-    let tables = OwnTables::new(store.catalog());
+    let tables = SystemTables::new(store.catalog());
     let tx = tables.tx(store, 0);
     let is_new = rows(tx.store(), &in_force.pack)
         .iter()
@@ -321,7 +321,7 @@ pub(crate) fn begin_history(store: &mut Store, in_force: &Deployment) -> Result<
 
 /// Writes a line in partition 0.
 pub(crate) fn record(store: &mut Store, line: &Deployment, now_us: i64) -> Result<(), Abort> {
-    let tables = OwnTables::new(store.catalog());
+    let tables = SystemTables::new(store.catalog());
     let tx = &mut tables.tx(store, now_us);
     let serial = rows(tx.store(), &line.pack).last().map_or(1, |last| last.serial() + 1);
     Ok(tx.tollgate_deployments().insert(TollgateDeployments {
@@ -349,7 +349,7 @@ mod tests {
         {
             record(&mut store, &Deployment::new(&pack, kind), 1).unwrap();
         }
-        let tables = OwnTables::new(store.catalog());
+        let tables = SystemTables::new(store.catalog());
         let lines = read(&mut tables.tx(&mut store, 2), DeploymentsRead { pack: pack.name }).unwrap();
         assert_eq!((lines.len(), lines[0].kind), (HISTORY_MAX + 1, DeploymentKind::Deployment));
     }

@@ -1,10 +1,10 @@
 //! Evaluates the rules of a policy for one event. Evaluation is pure: it reads the store only through
-//! [`Facts`], and the same event and observations always produce the same result.
+//! [`RuleInputs`], and the same event and observations always produce the same result.
 
 use super::{
     buffers::Buffers,
-    language::{self, Facts, Observations, Truth, budget},
-    model::{Case, Judgement, NO_LEVEL, NO_SCORE, Precedence, Rule, RuleLogic, TEXTS_BYTES_MAX, Texts},
+    language::{self, RuleInputs, Observations, Truth, budget},
+    model::{Case, Evaluation, NO_LEVEL, NO_SCORE, Precedence, Rule, RuleLogic, TEXTS_BYTES_MAX, Texts},
     precedence, uncomputable,
 };
 use crate::abort::Abort;
@@ -30,10 +30,10 @@ pub(super) fn evaluate<'p>(
     logic: &'p RuleLogic,
     event: &[Value],
     at_us: i64,
-    facts: &impl Facts,
+    facts: &impl RuleInputs,
     is_muted: impl FnMut(&Rule) -> bool,
     buffers: &mut Buffers,
-) -> Result<(Judgement<'p>, Hits), Abort> {
+) -> Result<(Evaluation<'p>, Hits), Abort> {
     budget::limit(budget::EVENT_STEPS, || evaluate_rules(logic, event, at_us, facts, is_muted, buffers))
         .map_err(|error| Abort::User(error.to_string()))
 }
@@ -43,10 +43,10 @@ fn evaluate_rules<'p>(
     logic: &'p RuleLogic,
     event: &[Value],
     at_us: i64,
-    facts: &impl Facts,
+    facts: &impl RuleInputs,
     mut is_muted: impl FnMut(&Rule) -> bool,
     buffers: &mut Buffers,
-) -> (Judgement<'p>, Hits) {
+) -> (Evaluation<'p>, Hits) {
     logic.program.observe_into(&mut buffers.seen, event, at_us, facts);
     let judged = judge(logic, event, at_us, &buffers.seen, &mut is_muted);
     let (mut hits, mut decided_table) = (Hits::default(), None);
@@ -78,7 +78,7 @@ pub(super) fn judge(
     at_us: i64,
     seen: &Observations,
     is_muted: &mut impl FnMut(&Rule) -> bool,
-) -> language::Judgement {
+) -> language::ConditionResults {
     let mut judged = logic.program.judge(event, at_us, seen);
     let case = Case { event, at_us, seen };
     if let Some(hits) = judged
@@ -91,8 +91,8 @@ pub(super) fn judge(
 }
 
 /// Returns the result for a caller whose deadline has passed.
-pub(super) fn fallback<'p>(logic: &'p RuleLogic, reason: &str) -> Judgement<'p> {
-    Judgement {
+pub(super) fn fallback<'p>(logic: &'p RuleLogic, reason: &str) -> Evaluation<'p> {
+    Evaluation {
         outcome: logic.outcome(&logic.past_deadline),
         action: Cow::from(&logic.past_deadline),
         score: Some(NO_SCORE),
@@ -130,7 +130,7 @@ fn conclude<'p>(
     hits: &[u16],
     unknown: usize,
     buffers: &mut Buffers,
-) -> Judgement<'p> {
+) -> Evaluation<'p> {
     let Buffers { seen, reasons, advice, .. } = buffers;
     let case = &Case { event, at_us, seen };
     let judged = logic.rules.len() - unknown;
@@ -182,7 +182,7 @@ fn conclude<'p>(
         let value = logic.program.value(id, event, at_us, seen).ok()?;
         Some(value).filter(|value| *value != Value::Null).map(|value| value.to_string().into())
     });
-    Judgement {
+    Evaluation {
         outcome,
         action: action.into(),
         score,

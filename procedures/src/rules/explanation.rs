@@ -9,10 +9,10 @@ use super::{
     histories::{EntityHistory, PastEvent},
     language::{Observations, Part, Truth, budget},
     model::{
-        Case, DecisionId, Fill, Judgement, Level, NO_SCORE, Policy, Rule, Texts, Told, hex, iso, outcome_word,
+        Case, DecisionId, ColumnSource, Evaluation, Level, NO_SCORE, Policy, Rule, Texts, OutputField, hex, iso, outcome_word,
     },
     precedence::{self, Ruling},
-    stored::{Circumstances, StoredDecision},
+    stored::{DecisionExtras, StoredDecision},
 };
 use crate::transaction::Outcome;
 use serde_json::{Map, Value as Json, json, value::RawValue};
@@ -73,7 +73,7 @@ pub fn summary(
         "ruleset": decision.ruleset.to_string(),
     });
     let Json::Object(mut summary) = summary else { unreachable!("it is written as an object") };
-    let Circumstances { muted, shadow, .. } = &decision.circumstances;
+    let DecisionExtras { muted, shadow, .. } = &decision.circumstances;
     if !muted.is_empty() {
         summary.insert("muted".to_string(), json!(muted));
     }
@@ -182,7 +182,7 @@ fn remarks(policy: &Policy, case: &Case<'_>, decision: &StoredDecision<'_>, hits
 /// How points became the score, and the score the action or not. `deciding`: the rule that gave the action.
 fn score_remarks(
     policy: &Policy,
-    judgement: &Judgement<'_>,
+    judgement: &Evaluation<'_>,
     hits: &[&Rule],
     deciding: Option<&Rule>,
 ) -> Vec<String> {
@@ -247,7 +247,7 @@ fn explain_rule(
     policy: &Policy,
     rule: &Rule,
     case: &Case<'_>,
-    judgement: &Judgement<'_>,
+    judgement: &Evaluation<'_>,
     ruling: Ruling<'_>,
 ) -> Json {
     let program = &policy.logic.program;
@@ -289,12 +289,12 @@ fn truth(truth: Truth) -> Option<bool> {
     }
 }
 
-fn has_hit(rule: &Rule, judgement: &Judgement<'_>) -> bool {
+fn has_hit(rule: &Rule, judgement: &Evaluation<'_>) -> bool {
     judgement.rules.iter().any(|hit| *hit == rule.name)
 }
 
 /// The rules that hit, and who of them has lost.
-fn hits_of<'p>(policy: &'p Policy, judgement: &Judgement<'_>) -> (Vec<&'p Rule>, Ruling<'p>) {
+fn hits_of<'p>(policy: &'p Policy, judgement: &Evaluation<'_>) -> (Vec<&'p Rule>, Ruling<'p>) {
     let hits = Vec::from_iter(policy.logic.rules.iter().filter(|rule| has_hit(rule, judgement)));
     let ruling = precedence::ruling(&policy.logic, hits.iter().copied(), judgement.outcome);
     (hits, ruling)
@@ -322,7 +322,7 @@ pub fn grounds_by(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Text
 fn grounds(
     policy: &Policy,
     case: &Case<'_>,
-    judgement: &Judgement<'_>,
+    judgement: &Evaluation<'_>,
     hits: &[&Rule],
     ruling: Ruling<'_>,
 ) -> Option<Texts> {
@@ -380,22 +380,22 @@ fn sentence(decision: &StoredDecision<'_>, grounds: Option<Texts>) -> String {
 fn event(policy: &Policy, catalog: &Catalog, row: &KeptRow) -> Option<Json> {
     let table = catalog.table(catalog.find(&policy.event.table_name)?);
     let values = values_of(table, row)?;
-    let of = |wanted: Fill| {
+    let of = |wanted: ColumnSource| {
         let column = policy.event.fills.iter().position(|fill| *fill == wanted)?;
         Some(values[column].clone()).filter(|value| *value != Value::Null)
     };
-    let told = |told| of(Fill::Told(told)).map_or(Json::Null, |value| json_of(&value));
+    let told = |told| of(ColumnSource::Told(told)).map_or(Json::Null, |value| json_of(&value));
     let id = policy
         .event
         .id
-        .and_then(|id| of(Fill::Value(id)))
+        .and_then(|id| of(ColumnSource::Value(id)))
         .map(|id| hex(&policy.event.decision_id(&id.to_string())));
     Some(json!({
-        "at": of(Fill::Value(policy.event.time)).map_or(Json::Null, |at| json_of(&at)),
-        "id": id.map_or_else(|| told(Told::Id), Json::from),
-        "action": told(Told::Action),
-        "score": told(Told::Score),
-        "level": told(Told::Level),
+        "at": of(ColumnSource::Value(policy.event.time)).map_or(Json::Null, |at| json_of(&at)),
+        "id": id.map_or_else(|| told(OutputField::Id), Json::from),
+        "action": told(OutputField::Action),
+        "score": told(OutputField::Score),
+        "level": told(OutputField::Level),
         "values": named(table, &values),
     }))
 }

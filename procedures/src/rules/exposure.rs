@@ -2,7 +2,7 @@
 //! `PERSONAL` column. It is small and never changes, so that of every earlier ruleset can be kept at hand.
 //! Never knows: an answer, or who reads it.
 
-use super::model::{Fill, Policy, Ruleset, Told, words};
+use super::model::{ColumnSource, Policy, Ruleset, OutputField, words};
 use std::collections::BTreeSet;
 use tollgate_schema::catalog::{Catalog, TableDef, TableId};
 
@@ -82,7 +82,7 @@ impl Exposure {
             policy.logic.rules.iter().filter_map(|rule| Some(program.value_as_written(rule.severity?))),
         );
         let is_text =
-            |fill: &Fill| matches!(fill, Fill::Told(Told::Reasons | Told::Customer | Told::Severity));
+            |fill: &ColumnSource| matches!(fill, ColumnSource::Told(OutputField::Reasons | OutputField::Customer | OutputField::Severity));
         let text_columns = event.column_names.iter().zip(&event.fills).filter(|(_, fill)| is_text(fill));
         let name = |value: usize| event.names[value].clone();
         Exposure {

@@ -2,7 +2,7 @@
 
 use super::{
     buffers::with_key,
-    language::Facts,
+    language::RuleInputs,
     model::{DataSources, EntityPath, HistoryPath, ListUse, MADE, clip, with_text_of},
 };
 use crate::{interrupt::Checkpoint, transaction::Tx};
@@ -40,7 +40,7 @@ impl<'a> Stores<'a> {
 }
 
 /// For one event.
-pub(super) struct StoredFacts<'a> {
+pub(super) struct StoreInputs<'a> {
     sources: &'a DataSources,
     home: &'a Store,
     all: &'a [&'a Store],
@@ -50,10 +50,10 @@ pub(super) struct StoredFacts<'a> {
     checkpoint: Checkpoint<'a>,
 }
 
-impl<'a> StoredFacts<'a> {
-    pub(super) fn new(sources: &'a DataSources, stores: Stores<'a>, event: &'a [Value]) -> StoredFacts<'a> {
+impl<'a> StoreInputs<'a> {
+    pub(super) fn new(sources: &'a DataSources, stores: Stores<'a>, event: &'a [Value]) -> StoreInputs<'a> {
         let Stores { home, all, now_us, checkpoint } = stores;
-        StoredFacts { sources, home, all, event, now_us, checkpoint }
+        StoreInputs { sources, home, all, event, now_us, checkpoint }
     }
 
     /// The partitions that may have rows of an entity.
@@ -127,7 +127,7 @@ pub(super) fn encoded(value: &Value, column_type: Type) -> Vec<u8> {
     bytes
 }
 
-impl Facts for StoredFacts<'_> {
+impl RuleInputs for StoreInputs<'_> {
     fn is_known(&self, entity: usize) -> bool {
         !self.event[self.sources.entities[entity].value].is_null()
     }

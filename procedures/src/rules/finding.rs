@@ -7,7 +7,7 @@ const FINDINGS_MAX: usize = 1_000;
 
 /// Something about a pack, and where it stands.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Finding {
+pub struct Diagnostic {
     /// The file's name in the pack.
     pub file: String,
     /// Both from 1; columns are characters.
@@ -22,35 +22,35 @@ pub struct Finding {
     pub message: String,
 }
 
-impl Finding {
-    pub(crate) fn of_file(file: &str, line: u32, column: u32, message: String) -> Finding {
+impl Diagnostic {
+    pub(crate) fn of_file(file: &str, line: u32, column: u32, message: String) -> Diagnostic {
         let (line, column) = (line as usize, column as usize);
-        Finding { file: file.to_string(), line, column, is_error: true, is_mistake: false, message }
+        Diagnostic { file: file.to_string(), line, column, is_error: true, is_mistake: false, message }
     }
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Finding { file, line, column, is_error, message, .. } = self;
+        let Diagnostic { file, line, column, is_error, message, .. } = self;
         let kind = if *is_error { "error" } else { "warning" };
         write!(f, "{file}:{line}:{column}: {kind}: {message}")
     }
 }
 
 /// Gathers what is found in one file.
-pub(super) struct Findings<'a> {
+pub(super) struct Diagnostics<'a> {
     file: &'a str,
     text: &'a str,
-    found: &'a mut Vec<Finding>,
+    found: &'a mut Vec<Diagnostic>,
 }
 
-impl<'a> Findings<'a> {
-    pub(super) fn new(file: &'a str, text: &'a str, found: &'a mut Vec<Finding>) -> Findings<'a> {
-        Findings { file, text, found }
+impl<'a> Diagnostics<'a> {
+    pub(super) fn new(file: &'a str, text: &'a str, found: &'a mut Vec<Diagnostic>) -> Diagnostics<'a> {
+        Diagnostics { file, text, found }
     }
 
     /// All that was found, of whatever file.
-    pub(super) fn all(&mut self) -> &mut Vec<Finding> {
+    pub(super) fn all(&mut self) -> &mut Vec<Diagnostic> {
         self.found
     }
 
@@ -63,7 +63,7 @@ impl<'a> Findings<'a> {
         self.found.extend(self.locate(at, (false, false), message.into()));
     }
 
-    /// See [`Finding::is_mistake`].
+    /// See [`Diagnostic::is_mistake`].
     pub(super) fn mistake(&mut self, at: usize, message: impl Into<String>) {
         let Some(mistake) = self.locate(at, (false, true), message.into()) else { return };
         // The rules of each delay are compiled apart, and what they share would be told again.
@@ -95,7 +95,7 @@ impl<'a> Findings<'a> {
         at: usize,
         (is_error, is_mistake): (bool, bool),
         mut message: String,
-    ) -> Option<Finding> {
+    ) -> Option<Diagnostic> {
         if let Some(excess) = self.found.get(FINDINGS_MAX..) {
             if excess.iter().any(|found| (found.is_error, found.is_mistake) == (is_error, is_mistake)) {
                 return None;
@@ -104,7 +104,7 @@ impl<'a> Findings<'a> {
         }
         let before = &self.text.as_bytes()[..at.min(self.text.len())];
         let line_start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
-        Some(Finding {
+        Some(Diagnostic {
             file: self.file.to_string(),
             line: 1 + before.iter().filter(|byte| **byte == b'\n').count(),
             column: 1 + String::from_utf8_lossy(&before[line_start..]).chars().count(),
@@ -120,14 +120,14 @@ impl<'a> Findings<'a> {
 pub enum PackError {
     /// The pack's files contain errors. `found` also includes the warnings.
     #[error("pack {pack}: {}", error_lines(.found))]
-    Invalid { pack: String, found: Vec<Finding> },
+    Invalid { pack: String, found: Vec<Diagnostic> },
     /// The pack declares a table whose name is reserved for system tables.
     #[error("schema {pack}: {table} is a name of the server's own tables")]
     ReservedTable { pack: String, table: String },
 }
 
 /// Formats the errors in `found`, one per line.
-pub(crate) fn error_lines(found: &[Finding]) -> String {
+pub(crate) fn error_lines(found: &[Diagnostic]) -> String {
     let errors = found.iter().filter(|finding| finding.is_error);
     errors.map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn a_flood_of_warnings_is_truncated_and_hides_no_error() {
         let mut found = Vec::new();
-        let mut findings = Findings::new("file", "", &mut found);
+        let mut findings = Diagnostics::new("file", "", &mut found);
         (0..2 * FINDINGS_MAX).for_each(|_| findings.warning(0, "warning"));
         findings.mistake(0, "mistake");
         findings.error(0, "error");

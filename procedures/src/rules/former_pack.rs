@@ -7,21 +7,21 @@ use super::{
 use tollgate_schema::{catalog::Catalog, ddl};
 
 /// It is as large as a pack in force, and is not meant to be kept.
-pub struct FormerPack {
+pub struct HistoricalPack {
     /// What its policies' numbers of tables are about.
     catalog: Catalog,
     policies: Vec<Policy>,
 }
 
-impl FormerPack {
+impl HistoricalPack {
     /// It takes as long as a deployment's check. An error: why the pack of that name can't be had.
-    pub fn compile(kept: &KeptRuleset, name: &str) -> Result<FormerPack, String> {
+    pub fn compile(kept: &KeptRuleset, name: &str) -> Result<HistoricalPack, String> {
         let catalog = ddl::parse(&kept.ddl).map_err(|error| error.to_string())?;
         let pack =
             catalog.packs.iter().find(|pack| pack.name == name).ok_or("the kept rules lack their pack")?;
         let compiled = compile(&catalog, pack)
             .map_err(|found| found.iter().map(|finding| format!("{finding}\n")).collect::<String>())?;
-        Ok(FormerPack { catalog, policies: compiled.policies })
+        Ok(HistoricalPack { catalog, policies: compiled.policies })
     }
 
     /// The policy that has made a decision, over the tables that it then had. `ALTER TABLE` changes what

@@ -169,7 +169,7 @@ pub(super) fn attach(pack: &PackDef, policies: &mut [Policy]) {
 }
 
 /// Compares a policy's counters with its guards.
-pub struct Watch {
+pub struct GuardMonitor {
     policy: Arc<Policy>,
     /// How many the policy had made when it last began to count.
     decisions: u64,
@@ -184,9 +184,9 @@ pub struct Breach {
     pub reason: String,
 }
 
-impl Watch {
-    pub fn new(policy: Arc<Policy>) -> Watch {
-        Watch { decisions: 0, former_decisions: 0, policy }
+impl GuardMonitor {
+    pub fn new(policy: Arc<Policy>) -> GuardMonitor {
+        GuardMonitor { decisions: 0, former_decisions: 0, policy }
     }
 
     /// Goes on with the policy as it is now. Any change of the schema compiles it anew, a shadow too, and
@@ -202,7 +202,7 @@ impl Watch {
             let (old, mut new) = (old.counts(), new.counts());
             old.iter().for_each(|(customer, count)| *new.entry(*customer).or_default() += count);
         }
-        *self = Watch { former_decisions: if is_same { former_decisions } else { 0 }, ..Watch::new(policy) };
+        *self = GuardMonitor { former_decisions: if is_same { former_decisions } else { 0 }, ..GuardMonitor::new(policy) };
     }
 
     fn decisions_counted(&self) -> u64 {

@@ -9,19 +9,19 @@ use super::{
     buffers::Buffers,
     decisions::{DECISIONS_MAX, KeptRow, made_in},
     evaluation,
-    facts::{StoredFacts, Stores},
-    language::Facts,
+    facts::{StoreInputs, Stores},
+    language::RuleInputs,
     model::{
-        DataSources, DecisionId, EventTable, Fill, Judgement, Policies, Policy, PolicyName, Texts, Told, hex,
+        DataSources, DecisionId, EventTable, ColumnSource, Evaluation, Policies, Policy, PolicyName, Texts, OutputField, hex,
         parse_id,
     },
     own_tables::id_of,
-    stored::{Circumstances, StoredDecision},
+    stored::{DecisionExtras, StoredDecision},
 };
 use crate::{
     abort::Abort,
     builtin::tables::TollgateDecisions,
-    own_call::{OwnCall, message, own_call},
+    own_call::{SystemCall, message, own_call},
     procedure::Procedure,
     transaction::{Outcome, Tx},
 };
@@ -29,7 +29,7 @@ use bytes::Bytes;
 use serde_json::Value as Json;
 use std::{cell::Cell, cmp::Reverse, collections::BTreeMap, ptr, sync::Arc};
 use tollgate_schema::{
-    catalog::{Organisation, TableKind},
+    catalog::{TableOrganization, TableKind},
     record::column_value,
     row::RowRef,
     store::{Store, Timeline},
@@ -197,7 +197,7 @@ pub(crate) fn procedures(policies: &Policies, readers: EventReaders) -> [Procedu
     ]
 }
 
-fn procedure<C: OwnCall>(
+fn procedure<C: SystemCall>(
     known: &Arc<(Policies, EventReaders)>,
     name_of: fn(&C) -> &PolicyName,
     code: fn(&Events<'_>, C) -> Result<C::Answer, Abort>,
@@ -248,7 +248,7 @@ impl Events<'_> {
         let path = &self.policy.sources.entities[entity];
         let mut about = vec![Value::Null; self.policy.event.names.len()];
         about[path.value] = key.clone();
-        let facts = StoredFacts::new(&self.policy.sources, self.present, &about);
+        let facts = StoreInputs::new(&self.policy.sources, self.present, &about);
         history.row = facts.row(entity).map(KeptRow::from);
         history.description =
             self.reader.filter(|_| entity == 0).and_then(|reader| reader.description(self.store, &key));
@@ -348,8 +348,8 @@ impl Events<'_> {
         let (event, entity) = (&self.policy.event, &self.policy.sources.entities[entity]);
         let Some(path) = entity.histories.iter().find(|path| path.table == event.table) else { return };
         let lies_together = match self.store.catalog().table(event.table).kind {
-            TableKind::Table(Organisation::History { time, .. }) => {
-                entity.is_home && event.fills[time] == Fill::Value(event.time)
+            TableKind::Table(TableOrganization::History { time, .. }) => {
+                entity.is_home && event.fills[time] == ColumnSource::Value(event.time)
             }
             _ => false,
         };
@@ -359,14 +359,14 @@ impl Events<'_> {
         }
     }
 
-    fn column(&self, row: RowRef<'_>, fill: Fill) -> Option<Value> {
+    fn column(&self, row: RowRef<'_>, fill: ColumnSource) -> Option<Value> {
         let column = self.policy.event.fills.iter().position(|known| *known == fill)?;
         let value = column_value(self.store.catalog().table(self.policy.event.table), row, column);
         (value != Value::Null).then_some(value)
     }
 
     fn time_of(&self, row: RowRef<'_>) -> i64 {
-        match self.column(row, Fill::Value(self.policy.event.time)) {
+        match self.column(row, ColumnSource::Value(self.policy.event.time)) {
             Some(Value::Timestamp(at_us)) => at_us,
             _ => 0,
         }
@@ -376,19 +376,19 @@ impl Events<'_> {
         if let Some(reader) = self.reader {
             return reader.outcome(row);
         }
-        match self.column(row, Fill::Told(Told::Action)) {
+        match self.column(row, ColumnSource::Told(OutputField::Action)) {
             Some(Value::Varchar(action)) => self.policy.logic.outcome(&action),
             _ => self.kept(row).ok().flatten().map_or(Outcome::None, |(_, kept)| kept.judgement.outcome),
         }
     }
 
     fn kept(&self, row: RowRef<'_>) -> Result<Option<(DecisionId, StoredDecision<'static>)>, Abort> {
-        let own = self.policy.event.id.and_then(|id| self.column(row, Fill::Value(id)));
+        let own = self.policy.event.id.and_then(|id| self.column(row, ColumnSource::Value(id)));
         let own = own.map(|id| self.policy.event.decision_id(&id.to_string()));
-        let id = own.or_else(|| parse_id(&self.column(row, Fill::Told(Told::Id))?.to_string()));
+        let id = own.or_else(|| parse_id(&self.column(row, ColumnSource::Told(OutputField::Id))?.to_string()));
         let Some(id) = id else { return self.made_at_its_time(row) };
         // A row that was loaded may have the id of another customer's event.
-        let (home, key) = (self.policy.home(), self.column(row, Fill::Value(self.policy.home())));
+        let (home, key) = (self.policy.home(), self.column(row, ColumnSource::Value(self.policy.home())));
         let is_its = |decision: &StoredDecision<'_>| {
             !decision.had(&self.policy.event, home)
                 || decision.event_for(&self.policy.event).get(home) == key.as_ref()
@@ -413,8 +413,8 @@ impl Events<'_> {
             let decision = StoredDecision::read(kept.decision())?;
             // Another event may have been given this one's time.
             let has =
-                |(value, position)| self.column(row, Fill::Value(position)).unwrap_or(Value::Null) == value;
-            let action = self.column(row, Fill::Told(Told::Action));
+                |(value, position)| self.column(row, ColumnSource::Value(position)).unwrap_or(Value::Null) == value;
+            let action = self.column(row, ColumnSource::Told(OutputField::Action));
             if (&*decision.pack, &*decision.policy) == (&policy.id.pack, &policy.id.name)
                 && decision.event_for(&policy.event).into_iter().zip(0..).all(has)
                 && action.is_none_or(|action| action == Value::from(&*decision.judgement.action))
@@ -452,7 +452,7 @@ impl Events<'_> {
         if outcome == Outcome::None {
             return PastEvent { record: Some(record), ..self.plain(row, None) };
         }
-        let value = |position| self.column(row, Fill::Value(position)).unwrap_or(Value::Null);
+        let value = |position| self.column(row, ColumnSource::Value(position)).unwrap_or(Value::Null);
         let event: Vec<Value> = (0..policy.event.names.len()).map(value).collect();
         let key = &event[policy.home()];
         let place = self.rows_at(key, at_us).iter().position(|other| is_same(*other, row)).unwrap_or(0);
@@ -461,8 +461,8 @@ impl Events<'_> {
         let (mut seen, mut is_judged_otherwise) = (Vec::new(), false);
         let is_worth_it = outcome != Outcome::Accept && self.judged_rows.get() < JUDGED_ROWS_MAX;
         if record.refusal.is_none() && (explains || is_worth_it) {
-            let present = StoredFacts::new(&policy.sources, self.present, &event);
-            let facts = FactsBefore { present, events: self, row, at_us };
+            let present = StoreInputs::new(&policy.sources, self.present, &event);
+            let facts = InputsBefore { present, events: self, row, at_us };
             let mut buffers = Buffers::default();
             let refuses = |outcome| matches!(outcome, Outcome::Reject | Outcome::Block);
             match evaluation::evaluate(&policy.logic, &event, at_us, &facts, |_| false, &mut buffers) {
@@ -488,7 +488,7 @@ impl Events<'_> {
             columns: (&policy.event.columns).into(),
             seen: seen.into(),
             judgement,
-            circumstances: Circumstances::default(),
+            circumstances: DecisionExtras::default(),
         };
         PastEvent {
             id: Some(id),
@@ -499,8 +499,8 @@ impl Events<'_> {
     }
 }
 
-fn judgement<'a>(outcome: Outcome, reason: Option<String>) -> Judgement<'a> {
-    Judgement {
+fn judgement<'a>(outcome: Outcome, reason: Option<String>) -> Evaluation<'a> {
+    Evaluation {
         outcome,
         action: action_of(outcome).into(),
         score: None,
@@ -530,14 +530,14 @@ pub fn first_key(
 }
 
 /// Histories end before an event. Rows of entities, lists and ledgers are those of the present.
-struct FactsBefore<'a> {
-    present: StoredFacts<'a>,
+struct InputsBefore<'a> {
+    present: StoreInputs<'a>,
     events: &'a Events<'a>,
     row: RowRef<'a>,
     at_us: i64,
 }
 
-impl Facts for FactsBefore<'_> {
+impl RuleInputs for InputsBefore<'_> {
     fn is_known(&self, entity: usize) -> bool {
         self.present.is_known(entity)
     }

@@ -3,7 +3,7 @@
 
 use super::{
     ledgers, lifetimes,
-    model::{DataSources, DecisionId, EventTable, Fill, HistoryPath, Policies, Policy, PolicyName},
+    model::{DataSources, DecisionId, EventTable, ColumnSource, HistoryPath, Policies, Policy, PolicyName},
     own_tables::{self, Partitions},
     stored::StoredDecision,
 };
@@ -18,7 +18,7 @@ use crate::{
 use smallvec::SmallVec;
 use std::sync::Arc;
 use tollgate_schema::{
-    catalog::{Organisation, TableDef, TableKind},
+    catalog::{TableOrganization, TableDef, TableKind},
     codec::ParamReader,
     dynamic::{self, RowChange},
     record,
@@ -315,7 +315,7 @@ impl RowPath {
     /// `None`: neither a key nor an index of the table leads there.
     pub(super) fn of(event: &EventTable, table: &TableDef) -> Option<RowPath> {
         let value_of = |column: usize| match event.fills.get(column) {
-            Some(&Fill::Value(value)) => Some(value),
+            Some(&ColumnSource::Value(value)) => Some(value),
             _ => None,
         };
         let primary_key = table
@@ -328,7 +328,7 @@ impl RowPath {
             let path = event
                 .column_of(event.time)
                 .and_then(|time| HistoryPath::find(table, event.table, column, time));
-            let is_history = matches!(table.kind, TableKind::Table(Organisation::History { .. }));
+            let is_history = matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
             path.map(|path| RowPath::Timeline { key, path })
                 .or(is_history.then_some(RowPath::History { key }))
         })

@@ -4,12 +4,12 @@
 use super::{
     buffers::Buffers,
     evaluation,
-    facts::{StoredFacts, encoded},
-    language::Facts,
-    model::{DataSources, Judgement, Policy, RuleLogic, text_of},
+    facts::{StoreInputs, encoded},
+    language::RuleInputs,
+    model::{DataSources, Evaluation, Policy, RuleLogic, text_of},
     output_rows,
     own_tables::{self, Partitions},
-    stored::{Decided, StoredDecision},
+    stored::{IdentifiedDecision, StoredDecision},
 };
 use crate::abort::Abort;
 use tollgate_schema::{
@@ -22,8 +22,8 @@ use tollgate_schema::{
 const DECISIONS_MAX: usize = 32;
 
 /// A decision about a younger event.
-pub(super) struct Overtaker {
-    decided: Decided<'static>,
+pub(super) struct LaterDecision {
+    decided: IdentifiedDecision<'static>,
     /// Its own row, and those of its time that came after it.
     unseen: Vec<RowBuf>,
 }
@@ -35,7 +35,7 @@ pub(super) fn overtaking_decisions(
     partitions: &Partitions<'_, '_>,
     home: usize,
     late: &StoredDecision<'_>,
-) -> Result<Vec<Overtaker>, Abort> {
+) -> Result<Vec<LaterDecision>, Abort> {
     if !policy.outputs.alerts_if_late {
         return Ok(Vec::new());
     }
@@ -62,7 +62,7 @@ pub(super) fn overtaking_decisions(
             continue;
         };
         let unseen = younger[..=place].iter().filter(|other| time(**other) == time(row));
-        let overtaker = Overtaker { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
+        let overtaker = LaterDecision { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
         if judge_again(&policy.logic, &policy.sources, partitions, home, &overtaker)?.action
             == overtaker.decided.decision.judgement.action
         {
@@ -77,12 +77,12 @@ pub(super) fn alert_of_changes(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     home: usize,
-    overtakers: Vec<Overtaker>,
-    late: &Decided<'_>,
+    overtakers: Vec<LaterDecision>,
+    late: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
     for overtaker in overtakers {
         let mut judgement = judge_again(&policy.logic, &policy.sources, partitions, home, &overtaker)?;
-        let Decided { id, decision } = overtaker.decided;
+        let IdentifiedDecision { id, decision } = overtaker.decided;
         let (was, would) = (&decision.judgement.action, &judgement.action);
         if was != would {
             let late = &late.decision.event[policy.event.id.expect("it was checked")];
@@ -91,7 +91,7 @@ pub(super) fn alert_of_changes(
             output_rows::alert(
                 &policy.outputs,
                 &mut partitions.at(home),
-                &Decided { id, decision: StoredDecision { judgement, ..decision } },
+                &IdentifiedDecision { id, decision: StoredDecision { judgement, ..decision } },
             )?;
         }
     }
@@ -103,10 +103,10 @@ fn judge_again<'p>(
     sources: &'p DataSources,
     partitions: &Partitions<'_, '_>,
     home: usize,
-    overtaker: &Overtaker,
-) -> Result<Judgement<'p>, Abort> {
+    overtaker: &LaterDecision,
+) -> Result<Evaluation<'p>, Abort> {
     let (stores, decision) = (partitions.stores(), &overtaker.decided.decision);
-    let facts = StoredFacts::new(sources, partitions.seen_from(home, &stores), &decision.event);
+    let facts = StoreInputs::new(sources, partitions.seen_from(home, &stores), &decision.event);
     let facts = WithoutRows { facts, rows: &overtaker.unseen };
     let (judgement, _) = evaluation::evaluate(
         logic,
@@ -121,11 +121,11 @@ fn judge_again<'p>(
 
 /// An event has seen neither itself nor what came after it.
 struct WithoutRows<'a> {
-    facts: StoredFacts<'a>,
+    facts: StoreInputs<'a>,
     rows: &'a [RowBuf],
 }
 
-impl Facts for WithoutRows<'_> {
+impl RuleInputs for WithoutRows<'_> {
     fn is_known(&self, entity: usize) -> bool {
         self.facts.is_known(entity)
     }

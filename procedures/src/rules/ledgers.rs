@@ -9,7 +9,7 @@ use super::{
         parse_id, text_of,
     },
     own_tables::{IndexKey, Partitions, id_of, random_id},
-    stored::Decided,
+    stored::IdentifiedDecision,
 };
 use crate::{
     abort::Abort,
@@ -275,7 +275,7 @@ impl Ledger {
 pub(super) fn revoke_rewards(
     sources: &DataSources,
     partitions: &mut Partitions<'_, '_>,
-    fraud: &Decided<'_>,
+    fraud: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
     for entity in &sources.entities {
         let key = &fraud.decision.event[entity.value];

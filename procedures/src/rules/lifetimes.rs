@@ -3,9 +3,9 @@
 //! policy knows the event any more. Never knows: who deletes the rows, and at what pace.
 
 use super::{
-    model::{EventTable, Fill, NEVER_US, OwnTables, Policies, Policy},
+    model::{EventTable, ColumnSource, NEVER_US, SystemTables, Policies, Policy},
     own_tables::IndexKey,
-    stored::{DecisionHead, StoredDecision},
+    stored::{DecisionHeader, StoredDecision},
 };
 use crate::builtin::tables::{
     TollgateDecisions, TollgateDecisionsRef, TollgateLabels, TollgateLabelsRef, TollgateReviews,
@@ -44,22 +44,22 @@ fn row_expiry_us(
     value_of: impl FnOnce(usize) -> Value,
 ) -> i64 {
     let from_us = match event_table.fills.get(ttl.column) {
-        Some(&Fill::Value(value)) if value == event_table.time => Some(at_us),
-        Some(&Fill::Value(value)) => match value_of(value) {
+        Some(&ColumnSource::Value(value)) if value == event_table.time => Some(at_us),
+        Some(&ColumnSource::Value(value)) => match value_of(value) {
             Value::Timestamp(time_us) => Some(time_us),
             // The column is younger than the decision.
             Value::Null if event_table.is_ttl_from_now => Some(decided_us),
             other => other.as_integer().map(|count| count.saturating_mul(ttl.unit_us)),
         },
-        Some(Fill::Told(_)) => Some(decided_us),
-        Some(Fill::Default) | None => event_table.is_ttl_from_now.then_some(decided_us),
+        Some(ColumnSource::Told(_)) => Some(decided_us),
+        Some(ColumnSource::Default) | None => event_table.is_ttl_from_now.then_some(decided_us),
     };
     from_us.map_or(NEVER_US, |from_us| from_us.saturating_add(ttl.period_us))
 }
 
 /// Whether a decision about an event of this policy's table had to go before that time. One that can't be
 /// read is of a later release, and stays.
-fn has_expired(policy: &Policy, head: &DecisionHead<'_>, bytes: &[u8], cutoff_us: i64) -> bool {
+fn has_expired(policy: &Policy, head: &DecisionHeader<'_>, bytes: &[u8], cutoff_us: i64) -> bool {
     let Some(ttl) = &policy.event.ttl else { return false };
     let value_of = |value| head.value_at(&policy.event, value).unwrap_or(Value::Null);
     // Most are told by their head, which is much cheaper to read.
@@ -72,22 +72,22 @@ fn has_expired(policy: &Policy, head: &DecisionHead<'_>, bytes: &[u8], cutoff_us
 
 /// Whether a decision is about an event of this policy's table, under whatever names of policy and pack
 /// it was made. Only an event with an id of its own tells that: the decision's is made of both.
-pub(super) fn has_event_of(event_table: &EventTable, id: &[u8], head: &DecisionHead<'_>) -> bool {
+pub(super) fn has_event_of(event_table: &EventTable, id: &[u8], head: &DecisionHeader<'_>) -> bool {
     let event = event_table.id.and_then(|value| head.value_at(event_table, value).ok());
     event.is_some_and(|event| !event.is_null() && event_table.decision_id(&event.to_string()) == id)
 }
 
 #[derive(Clone, Copy)]
-enum Kept {
+enum RecordKind {
     Decision,
     Label,
     Review,
 }
 
 /// Tells which rows of the table of decisions, of labels or of reviews have expired.
-pub struct Lifetimes<'a> {
+pub struct DecisionRetention<'a> {
     store: &'a Store,
-    kept: Kept,
+    kept: RecordKind,
     decisions: TableId,
     /// `None`: the registry has not followed a change of the schema yet, and nothing expires until it has.
     policies: Option<Vec<&'a Policy>>,
@@ -95,7 +95,7 @@ pub struct Lifetimes<'a> {
     shortest_us: i64,
 }
 
-impl<'a> Lifetimes<'a> {
+impl<'a> DecisionRetention<'a> {
     /// Returns `None` for other tables, whose rows expire by their TTL alone. `compiled_for` is the catalog
     /// that `policies` were compiled against.
     pub fn of(
@@ -103,20 +103,20 @@ impl<'a> Lifetimes<'a> {
         store: &'a Store,
         policies: &'a Policies,
         compiled_for: &Arc<Catalog>,
-    ) -> Option<Lifetimes<'a>> {
+    ) -> Option<DecisionRetention<'a>> {
         let catalog = store.catalog();
-        let tables = catalog.table(table).is_internal().then(|| OwnTables::new(catalog))?;
+        let tables = catalog.table(table).is_internal().then(|| SystemTables::new(catalog))?;
         let kinds = [
-            (TollgateDecisions::ID, Kept::Decision),
-            (TollgateLabels::ID, Kept::Label),
-            (TollgateReviews::ID, Kept::Review),
+            (TollgateDecisions::ID, RecordKind::Decision),
+            (TollgateLabels::ID, RecordKind::Label),
+            (TollgateReviews::ID, RecordKind::Review),
         ];
         let (_, kept) = kinds.into_iter().find(|(id, _)| tables.number(*id) == table)?;
         let is_current = Arc::ptr_eq(catalog, compiled_for) || catalog == compiled_for;
         let policies = policies.iter().filter(|policy| policy.keeps_decisions());
         let shortest_us =
             policies.clone().filter_map(|policy| Some(policy.event.ttl.as_ref()?.period_us)).min();
-        Some(Lifetimes {
+        Some(DecisionRetention {
             store,
             kept,
             decisions: tables.number(TollgateDecisions::ID),
@@ -133,7 +133,7 @@ impl<'a> Lifetimes<'a> {
         let is_suspect =
             |at_us: i64, expires_us: i64| expires_us.min(at_us.saturating_add(self.shortest_us)) < cutoff_us;
         let decision_has_expired = |row: TollgateDecisionsRef<'_>| {
-            let head = DecisionHead::read(row.decision()).ok();
+            let head = DecisionHeader::read(row.decision()).ok();
             let by_policy = head.and_then(|head| {
                 let namesake =
                     policies.iter().find(|it| it.id.name == head.policy && it.id.pack == head.pack);
@@ -149,15 +149,15 @@ impl<'a> Lifetimes<'a> {
             found.is_none_or(|row| decision_has_expired(row.into()))
         };
         match self.kept {
-            Kept::Decision => {
+            RecordKind::Decision => {
                 let row = TollgateDecisionsRef::from(row);
                 is_suspect(row.at(), row.expires()) && decision_has_expired(row)
             }
-            Kept::Label => {
+            RecordKind::Label => {
                 let row = TollgateLabelsRef::from(row);
                 is_suspect(row.at(), row.expires()) && goes_with_decision(row.id())
             }
-            Kept::Review => {
+            RecordKind::Review => {
                 let row = TollgateReviewsRef::from(row);
                 is_suspect(row.at(), row.expires()) && goes_with_decision(row.id())
             }

@@ -2,8 +2,8 @@
 //! theirs.
 
 use super::{
-    facts::StoredFacts,
-    language::Facts,
+    facts::StoreInputs,
+    language::RuleInputs,
     model::{DataSources, Policies, Policy, PolicyId, PolicyName, text_of},
     own_tables::Partitions,
 };
@@ -11,7 +11,7 @@ use crate::{abort::Abort, own_call::own_call, transaction::MultiTx};
 use rustc_hash::FxHashSet;
 use serde_json::{Value as Json, json};
 use tollgate_schema::{
-    catalog::{Organisation, TableKind},
+    catalog::{TableOrganization, TableKind},
     nearest::did_you_mean,
     record::column_value,
     value::Value,
@@ -77,7 +77,7 @@ impl Search<'_, '_> {
         })?;
         let (path, table) = (&entities[entity], self.partitions.store(0).catalog().table(event.table));
         let is_clustered =
-            path.is_home && matches!(table.kind, TableKind::Table(Organisation::History { .. }));
+            path.is_home && matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
         let history = path
             .histories
             .iter()
@@ -92,7 +92,7 @@ impl Search<'_, '_> {
         let (policy, stores) = (self.policy, self.partitions.stores());
         let mut event = vec![Value::Null; policy.event.names.len()];
         event[policy.sources.entities[entity].value] = key.clone();
-        let facts = StoredFacts::new(
+        let facts = StoreInputs::new(
             &policy.sources,
             self.partitions.seen_from(self.partitions.place_of(key), &stores),
             &event,

@@ -7,7 +7,7 @@ use super::{
     exposure::{Exposure, PersonalNames, tables_of},
     histories::EventReaders,
     lists,
-    model::{Fill, Policy, Ruleset, Told},
+    model::{ColumnSource, Policy, Ruleset, OutputField},
 };
 use serde_json::{Map, Value as Json};
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
@@ -33,9 +33,9 @@ pub(super) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for (rules, (table, fills)) in of_decisions.map(|it| (policy, it)).chain(of_alerts) {
         let (personal, table) = (PersonalNames::of(rules, catalog), catalog.table(table));
-        let is_copy = |fill: &Fill| match fill {
-            Fill::Told(Told::Reasons | Told::Customer) => personal.has_personal_reason,
-            Fill::Told(Told::Severity) => personal.has_personal_severity,
+        let is_copy = |fill: &ColumnSource| match fill {
+            ColumnSource::Told(OutputField::Reasons | OutputField::Customer) => personal.has_personal_reason,
+            ColumnSource::Told(OutputField::Severity) => personal.has_personal_severity,
             _ => false,
         };
         let unmasked =
@@ -107,7 +107,7 @@ pub fn has_personal_key_or_id(policy: &Policy, catalog: &Catalog) -> bool {
 
 /// The packs and rulesets that have made decisions of an answer and are in force no more, in its order.
 pub fn former_rulesets(context: MaskContext<'_>, answer: &Json) -> Vec<(String, Ruleset)> {
-    let mut walk = Walk::new(context, &[]);
+    let mut walk = Masker::new(context, &[]);
     walk.value(&mut answer.clone(), &Rc::default());
     walk.unknown_rulesets
 }
@@ -116,7 +116,7 @@ pub fn former_rulesets(context: MaskContext<'_>, answer: &Json) -> Vec<(String, 
 /// `former`: those of its [`former_rulesets`], as far as they are kept; the texts and values of others are
 /// all masked.
 pub fn mask(context: MaskContext<'_>, former: &[Arc<Exposure>], answer: &mut Json) -> bool {
-    let mut walk = Walk::new(context, former);
+    let mut walk = Masker::new(context, former);
     walk.value(answer, &Rc::default());
     walk.has_masked
 }
@@ -128,7 +128,7 @@ pub fn mask_entries<'a>(
     writes: impl Fn(&Policy) -> bool,
     answer: &mut Json,
 ) -> bool {
-    let (catalog, mut walk) = (context.catalog, Walk::new(context, &[]));
+    let (catalog, mut walk) = (context.catalog, Masker::new(context, &[]));
     let writers = context.policies.iter().filter(|policy| writes(policy));
     // The rule that has read a history may be gone, so all count that it could have.
     let tables_in_reach = |policy: &'a Arc<Policy>| {
@@ -154,7 +154,7 @@ struct Scope {
     has_personal_records: bool,
 }
 
-struct Walk<'a> {
+struct Masker<'a> {
     context: MaskContext<'a>,
     former: &'a [Arc<Exposure>],
     /// Those that were met so far. An answer has hundreds of decisions, and few of these.
@@ -163,9 +163,9 @@ struct Walk<'a> {
     has_masked: bool,
 }
 
-impl<'a> Walk<'a> {
-    fn new(context: MaskContext<'a>, former: &'a [Arc<Exposure>]) -> Walk<'a> {
-        Walk { context, former, scopes: Vec::new(), unknown_rulesets: Vec::new(), has_masked: false }
+impl<'a> Masker<'a> {
+    fn new(context: MaskContext<'a>, former: &'a [Arc<Exposure>]) -> Masker<'a> {
+        Masker { context, former, scopes: Vec::new(), unknown_rulesets: Vec::new(), has_masked: false }
     }
 
     fn value(&mut self, json: &mut Json, around: &Rc<Scope>) {

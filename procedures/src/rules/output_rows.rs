@@ -3,8 +3,8 @@
 use super::{
     cells::ListForm,
     lifetimes,
-    model::{DecisionId, Fill, FollowUp, Outputs, Policy, ReviewState},
-    stored::Decided,
+    model::{DecisionId, ColumnSource, FollowUp, Outputs, Policy, ReviewState},
+    stored::IdentifiedDecision,
 };
 use crate::{
     abort::Abort,
@@ -13,7 +13,7 @@ use crate::{
 };
 use tollgate_schema::{dynamic, typed::Access};
 
-pub(super) fn alert(outputs: &Outputs, tx: &mut Tx<'_>, decided: &Decided<'_>) -> Result<(), Abort> {
+pub(super) fn alert(outputs: &Outputs, tx: &mut Tx<'_>, decided: &IdentifiedDecision<'_>) -> Result<(), Abort> {
     outputs
         .alerts
         .iter()
@@ -23,16 +23,16 @@ pub(super) fn alert(outputs: &Outputs, tx: &mut Tx<'_>, decided: &Decided<'_>) -
 pub(super) fn insert_row(
     tx: &mut Tx<'_>,
     table: u16,
-    fills: &[Fill],
-    decided: &Decided<'_>,
+    fills: &[ColumnSource],
+    decided: &IdentifiedDecision<'_>,
     scratch: &mut String,
 ) -> Result<(), Abort> {
     let now_us = tx.now_us();
     Ok(dynamic::insert_columns(tx.store_mut(), table, now_us, |position, column| {
         match fills.get(position) {
-            Some(Fill::Value(value)) => column.put_value(&decided.decision.event[*value]),
-            Some(Fill::Told(told)) => decided.tell(*told, ListForm::Text, scratch).put_into(*told, column),
-            Some(Fill::Default) | None => column.put_default(now_us),
+            Some(ColumnSource::Value(value)) => column.put_value(&decided.decision.event[*value]),
+            Some(ColumnSource::Told(told)) => decided.tell(*told, ListForm::Text, scratch).put_into(*told, column),
+            Some(ColumnSource::Default) | None => column.put_default(now_us),
         }
     })?)
 }
@@ -48,7 +48,7 @@ pub(super) fn set_timers(policy: &Policy, tx: &mut Tx<'_>, id: &DecisionId) -> R
 pub(super) fn queue_review(
     policy: &Policy,
     tx: &mut Tx<'_>,
-    Decided { id, decision }: &Decided<'_>,
+    IdentifiedDecision { id, decision }: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
     if !policy.outputs.is_reviewed(decision.judgement.outcome) {
         return Ok(());

@@ -4,8 +4,8 @@
 use super::{
     buffers::with_key,
     facts::Stores,
-    model::{DataSources, DecisionId, EventTable, OwnTables},
-    stored::{Decided, StoredDecision},
+    model::{DataSources, DecisionId, EventTable, SystemTables},
+    stored::{IdentifiedDecision, StoredDecision},
 };
 use crate::{
     abort::Abort,
@@ -24,7 +24,7 @@ use tollgate_schema::{
     value::Value,
 };
 
-impl OwnTables {
+impl SystemTables {
     /// Asks for the place of a decision that will be kept: ids are spread over all of memory.
     pub(super) fn prefetch_decision(&self, store: &Store, id: &DecisionId) {
         let tag = with_key(|key| {
@@ -75,7 +75,7 @@ pub(super) struct Partitions<'a, 's> {
     stores: &'a mut [&'s mut Store],
     /// `None`: there is one store, and every key that is asked for belongs there.
     ring: Option<&'a Ring>,
-    tables: &'a OwnTables,
+    tables: &'a SystemTables,
     pub(super) now_us: i64,
     checkpoint: Checkpoint<'a>,
 }
@@ -200,8 +200,8 @@ pub(super) fn decision_in(
     sources: &DataSources,
     store: &Store,
     id: &DecisionId,
-) -> Result<Option<Decided<'static>>, Abort> {
+) -> Result<Option<IdentifiedDecision<'static>>, Abort> {
     let Some(mut decision) = sources.own_tables.decision(store, id)? else { return Ok(None) };
     decision.fit(event_table);
-    Ok(Some(Decided { id: *id, decision }))
+    Ok(Some(IdentifiedDecision { id: *id, decision }))
 }

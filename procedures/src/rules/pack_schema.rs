@@ -2,7 +2,7 @@
 //! a rollback or a start does again, and its record of the topics that it owns. Never knows: rows, or what
 //! rules say.
 
-use super::{Finding, PackError, TEST_SUFFIX, compile};
+use super::{Diagnostic, PackError, TEST_SUFFIX, compile};
 use std::{cell::LazyCell, collections::BTreeSet};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TopicDef, TopicSource},
@@ -24,20 +24,20 @@ pub(crate) fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), Pack
         return Err(wrong(misnamed));
     }
     let unreadable =
-        |error: DdlError| wrong(vec![Finding::of_file(SCHEMA_FILE, error.line, error.column, error.message)]);
+        |error: DdlError| wrong(vec![Diagnostic::of_file(SCHEMA_FILE, error.line, error.column, error.message)]);
     let mut declared = Catalog::default();
     let mut warnings = ddl::extend(&mut declared, schema_of(pack)).map_err(unreadable)?;
     // The schema is applied as it is written out, and that has to say what is checked here.
     let written = ddl::render(&declared);
     if !ddl::parse(&written).is_ok_and(|again| ddl::render(&again) == written) {
         let message = "a name or an expression would be read as something else once it is stored";
-        return Err(wrong(vec![Finding::of_file(SCHEMA_FILE, 1, 1, message.to_string())]));
+        return Err(wrong(vec![Diagnostic::of_file(SCHEMA_FILE, 1, 1, message.to_string())]));
     }
     // Whoever may deploy rules would else get at what only an administrator may do.
     if !(declared.roles.is_empty() && declared.tasks.is_empty() && declared.packs.is_empty()) {
         let message =
             "a pack declares no roles and no tasks, nor other packs: send them to the server as DDL";
-        return Err(wrong(vec![Finding::of_file(SCHEMA_FILE, 1, 1, message.to_string())]));
+        return Err(wrong(vec![Diagnostic::of_file(SCHEMA_FILE, 1, 1, message.to_string())]));
     }
     warnings.extend(ddl::extend(&mut declared, &ddl_of_rules(pack)).map_err(unreadable)?);
     if let Some(table) = declared.tables.iter().find(|table| table.is_internal()) {

@@ -3,7 +3,7 @@
 use super::{
     CompiledCatalog, PackError, Policy,
     compile::definitions_of,
-    finding::{Finding, Findings},
+    finding::{Diagnostic, Diagnostics},
 };
 use tollgate_schema::catalog::{Catalog, PackDef};
 
@@ -40,12 +40,12 @@ pub(crate) fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), Pac
 }
 
 /// The error, where the pack claims the path; `None` if it does not.
-fn claim(pack: &PackDef, path: &str, message: &str) -> Option<Finding> {
+fn claim(pack: &PackDef, path: &str, message: &str) -> Option<Diagnostic> {
     definitions_of(pack).find_map(|(file, text, definition)| {
         let claimed = definition.http?.path;
         let mut found = Vec::new();
         if claimed.get_ref() == path {
-            Findings::new(file, text, &mut found).error(claimed.span().start, message);
+            Diagnostics::new(file, text, &mut found).error(claimed.span().start, message);
         }
         found.pop()
     })

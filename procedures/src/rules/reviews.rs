@@ -44,7 +44,7 @@ own_call! {
 }
 
 /// A review, and its partition.
-type Place = (DecisionId, usize);
+type ReviewLocation = (DecisionId, usize);
 
 /// What a reviewer has to know of its queue. `None`: it has none.
 pub(super) fn describe_queue(policy: &Policy) -> Option<Json> {
@@ -73,7 +73,7 @@ impl<'a, 's> Queue<'a, 's> {
         Ok(Queue { policy, partitions: Partitions::all(tx, &policy.sources) })
     }
 
-    fn oldest(&self, state: ReviewState, after_us: i64, reviewer: Option<&str>, count: usize) -> Vec<Place> {
+    fn oldest(&self, state: ReviewState, after_us: i64, reviewer: Option<&str>, count: usize) -> Vec<ReviewLocation> {
         let (table, mut found) = (self.policy.sources.own_tables.number(TollgateReviews::ID), Vec::new());
         for (partition, store) in self.partitions.stores().into_iter().enumerate() {
             let rows =
@@ -92,7 +92,7 @@ impl<'a, 's> Queue<'a, 's> {
     /// Events of several customers may have one id. The reviewer means the one that he has claimed. Else a
     /// release is about one that is claimed, and a verdict about one that he has closed: sent twice, it must
     /// not label another customer's event.
-    fn find(&mut self, text: &str, call: &ReviewWork) -> Result<Place, Abort> {
+    fn find(&mut self, text: &str, call: &ReviewWork) -> Result<ReviewLocation, Abort> {
         let mut found = Vec::new();
         for id in parse_id(text).into_iter().chain([self.policy.event.decision_id_of_text(text)]) {
             for partition in 0..self.partitions.count() {
@@ -117,7 +117,7 @@ impl<'a, 's> Queue<'a, 's> {
         best.ok_or_else(|| Abort::user(format!("{} has no review of {text}", self.policy.id.full_name)))
     }
 
-    fn show(&mut self, places: &[Place]) -> Result<Json, Abort> {
+    fn show(&mut self, places: &[ReviewLocation]) -> Result<Json, Abort> {
         let mut shown = Vec::new();
         for (id, partition) in places {
             let tx = self.partitions.at(*partition);
@@ -142,7 +142,7 @@ impl<'a, 's> Queue<'a, 's> {
         Ok(json!({ "reviews": shown }))
     }
 
-    fn change(&mut self, (id, partition): Place, call: &ReviewWork) -> Result<(), Abort> {
+    fn change(&mut self, (id, partition): ReviewLocation, call: &ReviewWork) -> Result<(), Abort> {
         let (now_us, tx) = (self.partitions.now_us, &mut self.partitions.at(partition));
         let read = tx.read();
         let row = read.tollgate_reviews().get(&id).expect("it was just found");

@@ -15,7 +15,7 @@ use crate::{
     transaction::{MultiTx, Outcome},
 };
 use rustc_hash::FxHashSet;
-use tollgate_schema::{record::column_value, store::Frozen, value::Value};
+use tollgate_schema::{record::column_value, store::ReadSnapshot, value::Value};
 
 own_call! {
     /// Judges some entities. Answers for how many of them something has changed.
@@ -41,7 +41,7 @@ own_call! {
 
 /// The entities that have a row, or events or entries of ledgers that the rules read. `views`: of this
 /// policy's catalogue. `pause` is called for each row.
-pub fn entity_keys(policy: &Policy, views: &[Frozen], pause: &mut dyn FnMut()) -> Result<Vec<String>, Abort> {
+pub fn entity_keys(policy: &Policy, views: &[ReadSnapshot], pause: &mut dyn FnMut()) -> Result<Vec<String>, Abort> {
     own_schedule(policy)?;
     let read = policy.sources.entities[0].histories_read(0, &policy.logic.program);
     let tables: FxHashSet<_> = read.map(|history| history.table).chain([policy.event.table]).collect();

@@ -2,7 +2,7 @@
 //! it would have done is kept with the decision. It is given no way to write.
 
 use super::{
-    CompiledPack, Finding, compile, guards, is_attachment,
+    CompiledPack, Diagnostic, compile, guards, is_attachment,
     model::{Policy, reads_elsewhere},
 };
 use tollgate_schema::catalog::{Catalog, PackDef};
@@ -34,15 +34,15 @@ pub fn with(pack: &PackDef, files: &[(String, String)]) -> PackDef {
 }
 
 /// Gives the policies of a pack their shadows. The shadow's errors and mistakes are answered.
-pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy]) -> Vec<Finding> {
-    let of_shadow = |found: Finding| Finding { file: format!("{PREFIX}{}", found.file), ..found };
+pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy]) -> Vec<Diagnostic> {
+    let of_shadow = |found: Diagnostic| Diagnostic { file: format!("{PREFIX}{}", found.file), ..found };
     let CompiledPack { policies: shadows, warnings, .. } = match pack_of(pack).map(|it| compile(catalog, &it))
     {
         None => return Vec::new(),
         Some(Ok(compiled)) => compiled,
         Some(Err(found)) => return found.into_iter().map(of_shadow).collect(),
     };
-    let refusal = |message| vec![Finding::of_file(PREFIX, 1, 1, message)];
+    let refusal = |message| vec![Diagnostic::of_file(PREFIX, 1, 1, message)];
     for mut shadow in shadows.into_iter().filter(Policy::keeps_decisions) {
         let Some(policy) =
             policies.iter_mut().find(|policy| policy.id.name == shadow.id.name && policy.keeps_decisions())
@@ -72,6 +72,6 @@ pub(super) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
 }
 
 /// Whether something was found in the shadow, and not in the pack in force.
-pub(super) fn is_about_it(found: &Finding) -> bool {
+pub(super) fn is_about_it(found: &Diagnostic) -> bool {
     found.file.starts_with(PREFIX)
 }

@@ -2,7 +2,7 @@
 //! long as the event's row stays, so its form never changes but by a new version. It is a parameter set: each
 //! value says its type.
 
-use super::model::{DecisionId, EventTable, Judgement, Ruleset, Texts};
+use super::model::{DecisionId, EventTable, Evaluation, Ruleset, Texts};
 use crate::{abort::Abort, parameter::Parameter, transaction::Outcome};
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
@@ -28,8 +28,8 @@ pub struct StoredDecision<'a> {
     pub columns: Cow<'a, [u8]>,
     /// What the rules saw of the store, as the language writes it.
     pub seen: Cow<'a, [u8]>,
-    pub judgement: Judgement<'a>,
-    pub circumstances: Circumstances<'a>,
+    pub judgement: Evaluation<'a>,
+    pub circumstances: DecisionExtras<'a>,
 }
 
 const VERSION: i8 = 1;
@@ -40,18 +40,18 @@ const CIRCUMSTANCES: [u8; MARK_BYTES] = [0; MARK_BYTES];
 /// What most decisions have nothing of. It is written as one more value of the event: a server that does not
 /// know it passes it over like a dropped column, so an upgrade can be taken back.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Circumstances<'a> {
+pub struct DecisionExtras<'a> {
     /// Rules that hit and did not count: they were suppressed or demoted.
     pub muted: Vec<Cow<'a, str>>,
     /// What rules read in the rows of entities, by [`row_mark`]; `None`: there was no row. Anybody may
     /// write those rows, so nothing else remembers how they were.
     pub row_values: Vec<(i64, Option<Value>)>,
-    pub shadow: Option<ShadowJudgement<'a>>,
+    pub shadow: Option<ShadowEvaluation<'a>>,
 }
 
 /// What the rules in the shadow would have done.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ShadowJudgement<'a> {
+pub struct ShadowEvaluation<'a> {
     pub ruleset: Ruleset,
     pub outcome: Outcome,
     pub action: Cow<'a, str>,
@@ -74,7 +74,7 @@ pub(super) fn marks(names: &[String]) -> Vec<u8> {
 /// Bytes that are no decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a stored decision can't be read: it is damaged, or of a newer version")]
-pub struct Unreadable;
+pub struct CorruptDecision;
 
 impl StoredDecision<'_> {
     /// The event's values as a policy has them whose table may have got, lost or moved columns since. Those
@@ -159,22 +159,22 @@ impl StoredDecision<'_> {
         let own = |text: Cow<'_, str>| Cow::from(text.into_owned());
         let all = |texts: Vec<Cow<'_, str>>| texts.into_iter().map(own).collect();
         let StoredDecision { policy, pack, ruleset, decided_us, at_us, event, columns, seen, .. } = self;
-        let Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer } =
+        let Evaluation { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer } =
             self.judgement;
-        let Circumstances { muted, row_values, shadow } = self.circumstances;
+        let DecisionExtras { muted, row_values, shadow } = self.circumstances;
         let [policy, pack, action] = [policy, pack, action].map(own);
         let [level, severity, customer] = [level, severity, customer].map(|text| text.map(own));
         let [rules, muted] = [rules, muted].map(all);
-        let shadow = shadow.map(|ShadowJudgement { ruleset, outcome, action, rules }| ShadowJudgement {
+        let shadow = shadow.map(|ShadowEvaluation { ruleset, outcome, action, rules }| ShadowEvaluation {
             ruleset,
             outcome,
             action: own(action),
             rules: all(rules),
         });
         let judgement =
-            Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
+            Evaluation { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
         let [columns, seen] = [columns, seen].map(|bytes| Cow::from(bytes.into_owned()));
-        let circumstances = Circumstances { muted, row_values, shadow };
+        let circumstances = DecisionExtras { muted, row_values, shadow };
         StoredDecision {
             policy,
             pack,
@@ -190,13 +190,13 @@ impl StoredDecision<'_> {
     }
 
     /// Its texts stay where they are: back-tests and reports read millions.
-    pub fn read(bytes: &[u8]) -> Result<StoredDecision<'_>, Unreadable> {
-        DecisionHead::read(bytes)?.into_decision().ok_or(Unreadable)
+    pub fn read(bytes: &[u8]) -> Result<StoredDecision<'_>, CorruptDecision> {
+        DecisionHeader::read(bytes)?.into_decision().ok_or(CorruptDecision)
     }
 }
 
 /// The beginning of a stored decision. It is read without allocating, by those who look through millions.
-pub(super) struct DecisionHead<'a> {
+pub(super) struct DecisionHeader<'a> {
     pub(super) pack: Cow<'a, str>,
     pub(super) policy: Cow<'a, str>,
     pub(super) ruleset: Ruleset,
@@ -208,18 +208,18 @@ pub(super) struct DecisionHead<'a> {
     rest: Values<'a>,
 }
 
-impl<'a> DecisionHead<'a> {
+impl<'a> DecisionHeader<'a> {
     #[inline(always)]
-    pub(super) fn read(bytes: &'a [u8]) -> Result<DecisionHead<'a>, Unreadable> {
-        Values::new(bytes).and_then(Values::head).ok_or(Unreadable)
+    pub(super) fn read(bytes: &'a [u8]) -> Result<DecisionHeader<'a>, CorruptDecision> {
+        Values::new(bytes).and_then(Values::head).ok_or(CorruptDecision)
     }
 
     /// The event's value of a column that a policy has, of the type that it had then. NULL if it had none.
-    pub(super) fn value_at(&self, table: &EventTable, position: usize) -> Result<Value, Unreadable> {
+    pub(super) fn value_at(&self, table: &EventTable, position: usize) -> Result<Value, CorruptDecision> {
         let columns =
-            self.beginning_at(self.count).and_then(|mut rest| rest.0.take_bytes()).ok_or(Unreadable)?;
+            self.beginning_at(self.count).and_then(|mut rest| rest.0.take_bytes()).ok_or(CorruptDecision)?;
         match table.columns.chunks(MARK_BYTES).nth(position).and_then(|mark| column_place(columns, mark)) {
-            Some(place) => self.beginning_at(place).and_then(|mut rest| rest.value()).ok_or(Unreadable),
+            Some(place) => self.beginning_at(place).and_then(|mut rest| rest.value()).ok_or(CorruptDecision),
             None => Ok(Value::Null),
         }
     }
@@ -227,7 +227,7 @@ impl<'a> DecisionHead<'a> {
     /// Reads what comes after it.
     #[inline(always)]
     fn into_decision(self) -> Option<StoredDecision<'a>> {
-        let DecisionHead { pack, policy, ruleset, decided_us, at_us, count, mut rest } = self;
+        let DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, mut rest } = self;
         let (mut event, mut last) = ((0..count).map(|_| Value::Null).collect::<Vec<_>>(), None);
         for value in &mut event {
             last = rest.0.take_bytes();
@@ -248,13 +248,13 @@ impl<'a> DecisionHead<'a> {
                 event.pop();
                 (columns, Values::new(bytes)?.circumstances()?)
             }
-            _ => (columns, Circumstances::default()),
+            _ => (columns, DecisionExtras::default()),
         };
         if rest.0.position() != rest.0.total() || rest.0.finish().is_err() {
             return None;
         }
         let judgement =
-            Judgement { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
+            Evaluation { outcome, action, score, level, severity, coverage, rules, reasons, advice, customer };
         let (columns, seen) = (columns.into(), seen.into());
         Some(StoredDecision {
             policy,
@@ -288,7 +288,7 @@ fn column_place(columns: &[u8], mark: &[u8]) -> Option<usize> {
     columns.as_chunks::<MARK_BYTES>().0.iter().position(|known| known == mark)
 }
 
-impl Circumstances<'_> {
+impl DecisionExtras<'_> {
     fn is_empty(&self) -> bool {
         self.muted.is_empty() && self.row_values.is_empty() && self.shadow.is_none()
     }
@@ -322,8 +322,8 @@ fn write_texts(writer: &mut ParamWriter<'_>, texts: impl ExactSizeIterator<Item 
     }
 }
 
-impl From<Unreadable> for Abort {
-    fn from(error: Unreadable) -> Abort {
+impl From<CorruptDecision> for Abort {
+    fn from(error: CorruptDecision) -> Abort {
         Abort::Internal(error.to_string())
     }
 }
@@ -338,27 +338,27 @@ impl<'a> Values<'a> {
     }
 
     #[inline(always)]
-    fn head(mut self) -> Option<DecisionHead<'a>> {
+    fn head(mut self) -> Option<DecisionHeader<'a>> {
         self.integer().filter(|version| *version == i64::from(VERSION))?;
         let (pack, policy) = (self.text()?, self.text()?);
         let ruleset = Ruleset(self.integer()?);
         let (decided_us, at_us, count) = (self.integer()?, self.integer()?, self.count()?);
-        Some(DecisionHead { pack, policy, ruleset, decided_us, at_us, count, rest: self })
+        Some(DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, rest: self })
     }
 
-    fn circumstances(&mut self) -> Option<Circumstances<'a>> {
+    fn circumstances(&mut self) -> Option<DecisionExtras<'a>> {
         let muted = self.list(Values::text)?;
         let row_values = self.list(|values| Some((values.integer()?, values.if_there(Values::value)?)))?;
         let shadow = self.if_there(|values| {
             let (ruleset, outcome) = (Ruleset(values.integer()?), values.outcome()?);
-            Some(ShadowJudgement {
+            Some(ShadowEvaluation {
                 ruleset,
                 outcome,
                 action: values.text()?,
                 rules: values.list(Values::text)?,
             })
         })?;
-        Some(Circumstances { muted, row_values, shadow })
+        Some(DecisionExtras { muted, row_values, shadow })
     }
 
     #[inline(always)]
@@ -444,7 +444,7 @@ impl<'a> Values<'a> {
 }
 
 /// A decision with its id.
-pub(super) struct Decided<'a> {
+pub(super) struct IdentifiedDecision<'a> {
     pub(super) id: DecisionId,
     pub(super) decision: StoredDecision<'a>,
 }
@@ -464,17 +464,17 @@ mod tests {
             event: vec![Value::from("u1"), Value::Null, Value::from(5i32)],
             columns: marks(&["user_id", "device_id", "amount"].map(str::to_string)).into(),
             seen: vec![1, 2, 3].into(),
-            circumstances: Circumstances {
+            circumstances: DecisionExtras {
                 muted: vec!["rooted".into()],
                 row_values: vec![(7, None), (8, Some(Value::from(2i8)))],
-                shadow: Some(ShadowJudgement {
+                shadow: Some(ShadowEvaluation {
                     ruleset: Ruleset(3),
                     outcome: Outcome::Review,
                     action: "HOLD".into(),
                     rules: vec!["new".into()],
                 }),
             },
-            judgement: Judgement {
+            judgement: Evaluation {
                 outcome: Outcome::Block,
                 action: "REJECT".into(),
                 score: Some(-1),
@@ -495,10 +495,10 @@ mod tests {
         decision().write(&mut bytes);
         assert_eq!(StoredDecision::read(&bytes).map(StoredDecision::into_owned), Ok(decision()));
         for cut in 0..bytes.len() {
-            assert_eq!(StoredDecision::read(&bytes[..cut]), Err(Unreadable), "cut at {cut}");
+            assert_eq!(StoredDecision::read(&bytes[..cut]), Err(CorruptDecision), "cut at {cut}");
         }
         bytes.push(0);
-        assert_eq!(StoredDecision::read(&bytes), Err(Unreadable));
+        assert_eq!(StoredDecision::read(&bytes), Err(CorruptDecision));
     }
 
     #[test]
@@ -517,7 +517,7 @@ mod tests {
         ];
         let (decision, mut bytes) = (StoredDecision { event, ..decision() }, Vec::new());
         decision.write(&mut bytes);
-        let head = DecisionHead::read(&bytes).unwrap();
+        let head = DecisionHeader::read(&bytes).unwrap();
         let found: Option<Vec<_>> = (0..9).map(|place| head.beginning_at(place)?.value()).collect();
         assert_eq!(found.as_ref(), Some(&decision.event));
         assert_eq!(StoredDecision::read(&bytes), Ok(decision));
@@ -531,7 +531,7 @@ mod tests {
             let place = place % bytes.len();
             bytes[place] = byte;
             let _ = StoredDecision::read(&bytes);
-            let _ = DecisionHead::read(&bytes).map(|head| head.beginning_at(head.count));
+            let _ = DecisionHeader::read(&bytes).map(|head| head.beginning_at(head.count));
         }
     }
 }

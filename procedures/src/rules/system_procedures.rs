@@ -4,7 +4,7 @@ use super::{
     analysis::erasure, decisions, deployments, labels, ledgers, links, lists, model::Policies, reviews,
     schedules, suppression, timers,
 };
-use crate::{abort::Abort, own_call::OwnCall, procedure::Procedure, transaction::MultiTx};
+use crate::{abort::Abort, own_call::SystemCall, procedure::Procedure, transaction::MultiTx};
 
 /// Returns the system procedures for decisions, lists and deployments.
 pub(crate) fn own_procedures() -> Vec<Procedure> {
@@ -31,7 +31,7 @@ pub(crate) fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
     ]
 }
 
-fn with_policies<C: OwnCall>(
+fn with_policies<C: SystemCall>(
     policies: &Policies,
     code: impl Fn(&Policies, &mut MultiTx<'_>, C) -> Result<C::Answer, Abort> + Send + Sync + 'static,
 ) -> Procedure {

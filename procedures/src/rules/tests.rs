@@ -70,7 +70,7 @@ fn an_answer_belongs_to_the_version_that_gave_it() {
         registry.get(registry.find("AssessPayment").expect("a policy")).policy.clone().expect("its own")
     };
     let names = |policy: &Policy| {
-        let told = policy.outputs.answer.iter().filter(|(_, told)| *told != model::Told::ReplyMillis);
+        let told = policy.outputs.answer.iter().filter(|(_, told)| *told != model::OutputField::ReplyMillis);
         told.map(|(name, _)| name.clone()).collect::<Vec<_>>()
     };
     let versions =
@@ -169,8 +169,8 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
         decided_us: 2,
         at_us: 1,
         seen: vec![1, 2, 3].into(),
-        circumstances: stored::Circumstances::default(),
-        judgement: model::Judgement {
+        circumstances: stored::DecisionExtras::default(),
+        judgement: model::Evaluation {
             outcome: crate::transaction::Outcome::Block,
             action: "REJECT".into(),
             score: None,
@@ -195,7 +195,7 @@ fn a_kept_decision_outlives_the_order_of_its_columns() {
     }
     let mut bytes = Vec::new();
     decision.write(&mut bytes);
-    let head = stored::DecisionHead::read(&bytes).unwrap();
+    let head = stored::DecisionHeader::read(&bytes).unwrap();
     let values: Vec<_> =
         (0..now.names.len()).map(|position| head.value_at(&now, position).unwrap()).collect();
     assert_eq!(values, decision.event_for(&now));

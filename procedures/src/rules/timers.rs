@@ -4,7 +4,7 @@
 
 use super::{
     decide, labels,
-    model::{FollowUp, OwnTables, Policies, hex},
+    model::{FollowUp, SystemTables, Policies, hex},
     own_tables::{Partitions, id_of},
 };
 use crate::{
@@ -82,7 +82,7 @@ pub(super) fn fire(
     call: TimersFire,
 ) -> Result<TimerReport, Abort> {
     let known = policies.iter().next().map(|policy| policy.sources.own_tables.clone());
-    let (tables, now_us) = (known.unwrap_or_else(|| OwnTables::new(tx.stores()[0].catalog())), tx.now_us());
+    let (tables, now_us) = (known.unwrap_or_else(|| SystemTables::new(tx.stores()[0].catalog())), tx.now_us());
     let mut timers = Vec::new();
     for (partition, store) in tx.stores().iter().enumerate() {
         let oldest =

@@ -5,7 +5,7 @@
 //! Never knows: where the key comes from.
 
 use super::model::{
-    EventTable, Fill, Policies, Policy, PolicyId, TOKEN_BYTES, TOKEN_PREFIX, Trigger, hex, is_token,
+    EventTable, ColumnSource, Policies, Policy, PolicyId, TOKEN_BYTES, TOKEN_PREFIX, Trigger, hex, is_token,
 };
 use crate::parameter::{ParameterError, is_null};
 use hmac::{Hmac, Mac};
@@ -156,7 +156,7 @@ pub(crate) fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<Toke
         let streams = outputs.publish.iter().chain(&outputs.alerts).map(|(stream, fills)| (*stream, fills));
         for (table, fills) in streams.chain([(event.table, &event.fills)]) {
             let table = catalog.table(table);
-            let is_token = |fill: &Fill| matches!(fill, Fill::Value(value) if event.tokens.contains(value));
+            let is_token = |fill: &ColumnSource| matches!(fill, ColumnSource::Value(value) if event.tokens.contains(value));
             let columns = table.columns.iter().zip(fills).filter(|(_, fill)| is_token(fill));
             names.extend(columns.map(|(column, _)| (table.name.clone(), column.name.clone())));
         }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 pub(super) fn overflow_hits(
     logic: &RuleLogic,
     suspects: impl Iterator<Item = ExpressionId>,
-    judged: &language::Judgement,
+    judged: &language::ConditionResults,
     &Case { event, at_us, seen }: &Case<'_>,
     is_muted: &mut dyn FnMut(&Rule) -> bool,
 ) -> Vec<ExpressionId> {
@@ -40,7 +40,7 @@ pub(super) fn overflow_hits(
 
 /// How many rules can't be judged, but for the rows of a table behind its first hit: whatever they lack
 /// would change nothing.
-pub(super) fn unknown_that_count(logic: &RuleLogic, judged: &language::Judgement) -> usize {
+pub(super) fn unknown_that_count(logic: &RuleLogic, judged: &language::ConditionResults) -> usize {
     let rule = |condition: ExpressionId| &logic.rules[logic.rule_position(condition)];
     let mut hits = judged.hits().map(rule).peekable();
     let mut last_hit = None;

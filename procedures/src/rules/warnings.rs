@@ -6,10 +6,10 @@
 use super::{
     compile, decision_table,
     definition::{LevelDefinition, PolicyDefinition},
-    finding::{Finding, Findings},
+    finding::{Diagnostic, Diagnostics},
     language::{Gap, Regions, TextComparison, find_file, span_text},
     masking,
-    model::{Fill, Policy, SCORE_MAX, Told, is_token},
+    model::{ColumnSource, Policy, SCORE_MAX, OutputField, is_token},
 };
 use crate::transaction::Outcome;
 use std::{
@@ -31,17 +31,17 @@ const COMPARISONS_MAX: usize = 2_000;
 const ACTIONS_MAX: usize = 100;
 
 /// Where something stands: a file, its text, and a byte of it.
-type Place<'a> = (&'a str, &'a str, usize);
+type SourceLocation<'a> = (&'a str, &'a str, usize);
 
 /// `policies`: what the pack was compiled to, over that catalogue.
-pub(crate) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<Finding> {
+pub(crate) fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for (file, text, definition) in compile::definitions_of(pack) {
         let name = &definition.policy;
         if let Some(policy) = policies.iter().find(|policy| policy.id.name == *name.get_ref()) {
             let places = places(pack, (file, text), &definition);
-            let mut warn = |(file, text, at): Place<'_>, message| {
-                Findings::new(file, text, &mut found).warning(at, message);
+            let mut warn = |(file, text, at): SourceLocation<'_>, message| {
+                Diagnostics::new(file, text, &mut found).warning(at, message);
             };
             about_rules(policy, |rule, message| warn(places[rule], message));
             for (action, message) in about_spelling(policy, &definition) {
@@ -88,7 +88,7 @@ fn places<'a>(
     pack: &'a PackDef,
     (file, text): (&'a str, &'a str),
     definition: &PolicyDefinition,
-) -> Vec<Place<'a>> {
+) -> Vec<SourceLocation<'a>> {
     let rows = definition.tables.iter().flat_map(|table| {
         let (file, text) = find_file(&pack.files, table.file.get_ref()).expect("the pack was compiled");
         let rows = decision_table::rules(table, text, |_| true).expect("the pack was compiled");
@@ -183,7 +183,7 @@ fn about_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefiniti
     let Some(at) = definition.event.as_ref().map(|event| event.table.span().start) else { return found };
     for (name, fill) in event.column_names.iter().zip(&event.fills).filter(|_| policy.logic.scoring.is_none())
     {
-        if matches!(fill, Fill::Told(Told::Score | Told::Level)) && !event.names.contains(name) {
+        if matches!(fill, ColumnSource::Told(OutputField::Score | OutputField::Level)) && !event.names.contains(name) {
             let message = format!(
                 "{name} stays empty, for the policy has no [score]; if callers give it, name it in [http.body]"
             );
@@ -199,11 +199,11 @@ fn about_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefiniti
         let (stream, name) = (&stream.name, column.name.to_ascii_lowercase());
         let message = match fill {
             // A column that is misspelt would be NULL for every consumer.
-            Fill::Default if column.nullable && !column.has_default() => {
+            ColumnSource::Default if column.nullable && !column.has_default() => {
                 let hint = did_you_mean(&name, event.names.iter().map(String::as_str));
                 format!("neither the event nor [publish.columns] fills {stream}.{name}{hint}")
             }
-            Fill::Value(_) if name == "action" && !fills.contains(&Fill::Told(Told::Action)) => format!(
+            ColumnSource::Value(_) if name == "action" && !fills.contains(&ColumnSource::Told(OutputField::Action)) => format!(
                 "{stream}.action gets what the caller has sent, so consumers do not learn the decision: give it a \
                  column in [publish.columns], as by decision = \"decision.action\""
             ),
@@ -262,7 +262,7 @@ fn about_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl
     let is_of_entity = |column: &usize| {
         let mut values =
             policy.sources.entities.iter().map(|entity| entity.value).filter(|it| Some(*it) != event.id);
-        values.any(|value| event.fills.get(*column) == Some(&Fill::Value(value)))
+        values.any(|value| event.fills.get(*column) == Some(&ColumnSource::Value(value)))
     };
     let mut keys = table.primary_key.iter().chain(&table.uniques);
     let of_key = keys.find(|key| key.columns.iter().all(is_of_entity)).map(|key| {
@@ -316,7 +316,7 @@ fn about_operands(
     }
     let actions_in = |(table, column): (TableId, usize)| {
         let fills_it = move |writer: &&Arc<Policy>| {
-            writer.event.table == table && writer.event.fills.get(column) == Some(&Fill::Told(Told::Action))
+            writer.event.table == table && writer.event.fills.get(column) == Some(&ColumnSource::Told(OutputField::Action))
         };
         let actions = all.iter().filter(fills_it).flat_map(|writer| &writer.logic.actions);
         BTreeSet::from_iter(actions.map(|(action, _)| action.as_str()))

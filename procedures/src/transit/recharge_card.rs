@@ -5,7 +5,7 @@ use crate::{abort::Abort, transaction::Tx};
 use tollgate_schema::{
     catalog::TableId,
     codec::ParamReader,
-    store::{GroupAhead, Store},
+    store::{GroupPrefetch, Store},
     typed::Access,
 };
 
@@ -45,7 +45,7 @@ pub(super) fn recharge_card(
 }
 
 /// Whatever comes of it is an alert, with the card's strings, which is counted for the card and the station.
-pub(super) fn prefetch_hint(store: &Store, tables: &[TableId], parameters: &[u8]) -> Option<GroupAhead> {
+pub(super) fn prefetch_hint(store: &Store, tables: &[TableId], parameters: &[u8]) -> Option<GroupPrefetch> {
     let mut reader = ParamReader::new(parameters).ok()?;
     let card_id = i32::try_from(reader.take_integer()?).ok()?;
     reader.take_integer()?;

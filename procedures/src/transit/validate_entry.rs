@@ -12,7 +12,7 @@ use crate::{
 use tollgate_schema::{
     catalog::TableId,
     codec::ParamReader,
-    store::{GroupAhead, RowId, Store},
+    store::{GroupPrefetch, RowId, Store},
     typed::Access,
     value::Value,
 };
@@ -111,7 +111,7 @@ fn fraud(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Result<Option<usize>, Abort> 
 }
 
 /// An alert takes the card's strings and is counted for the card and the station.
-pub(super) fn prefetch_hint(store: &Store, tables: &[TableId], parameters: &[u8]) -> Option<GroupAhead> {
+pub(super) fn prefetch_hint(store: &Store, tables: &[TableId], parameters: &[u8]) -> Option<GroupPrefetch> {
     let mut reader = ParamReader::new(parameters).ok()?;
     let card_id = i32::try_from(reader.take_integer()?).ok()?;
     reader.take_integer()?;

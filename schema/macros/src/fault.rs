@@ -6,7 +6,7 @@ use tollgate_schema::ddl::DdlError;
 use crate::input::Source;
 
 /// A place in a text; both count from 1, the column in characters.
-type Place = (usize, usize);
+type Location = (usize, usize);
 
 /// The compiler's error for a fault of the DDL, whose text is `ddl`.
 pub(crate) fn error(source: &Source, ddl: &str, fault: &DdlError) -> syn::Error {
@@ -27,7 +27,7 @@ pub(crate) fn error(source: &Source, ddl: &str, fault: &DdlError) -> syn::Error 
 
 /// The file of the program that a literal is in, and the place there of a place in its value. Outside of a
 /// compiler nothing is known of files: the place is in the literal.
-fn place_in_program(literal: &LitStr, place: Place) -> (String, Place) {
+fn place_in_program(literal: &LitStr, place: Location) -> (String, Location) {
     let (line, column) = place_in_literal(&literal.token().to_string(), place);
     if !proc_macro::is_available() {
         return ("DDL".to_owned(), (line, column));
@@ -38,7 +38,7 @@ fn place_in_program(literal: &LitStr, place: Place) -> (String, Place) {
 }
 
 /// Where a place in a literal's value is in the literal as it is written, `"` and escapes included.
-fn place_in_literal(written: &str, place: Place) -> Place {
+fn place_in_literal(written: &str, place: Location) -> Location {
     let letters = letters(written);
     let starts =
         std::iter::once(0).chain(letters.iter().zip(1..).filter(|(l, _)| l.0 == '\n').map(|(_, n)| n));

@@ -2,7 +2,7 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use tollgate_schema::catalog::{Organisation, TableKind};
+use tollgate_schema::catalog::{TableOrganization, TableKind};
 
 use crate::{column::Column, row::Table};
 
@@ -53,13 +53,13 @@ impl Table<'_> {
 
     fn reads(&self) -> Vec<Method> {
         match &self.def.kind {
-            TableKind::Table(Organisation::Keyed) => {
+            TableKind::Table(TableOrganization::Keyed) => {
                 [self.keyed_reads(), self.table_reads()].into_iter().flatten().collect()
             }
-            TableKind::Table(Organisation::History { key, .. }) => {
+            TableKind::Table(TableOrganization::History { key, .. }) => {
                 [vec![self.history(&self.columns[*key])], self.table_reads()].into_iter().flatten().collect()
             }
-            TableKind::Table(Organisation::Heap) => self.table_reads(),
+            TableKind::Table(TableOrganization::Heap) => self.table_reads(),
             TableKind::Stream { .. } => Vec::new(),
             TableKind::View(view) => self.view_reads(&self.columns[..view.groups.len()]),
         }
@@ -195,7 +195,7 @@ impl Table<'_> {
 
     fn writes(&self) -> TokenStream {
         match &self.def.kind {
-            TableKind::Table(Organisation::Keyed) => {
+            TableKind::Table(TableOrganization::Keyed) => {
                 let (insert, upsert, update) = (self.insert(), self.upsert(), self.update());
                 quote!(#insert #upsert #update)
             }

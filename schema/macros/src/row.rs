@@ -3,7 +3,7 @@
 use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote};
 use tollgate_schema::{
-    catalog::{Organisation, TableDef, TableKind},
+    catalog::{TableOrganization, TableDef, TableKind},
     row::Slot,
 };
 
@@ -49,7 +49,7 @@ impl<'a> Table<'a> {
     }
 
     pub(crate) fn is_keyed(&self) -> bool {
-        matches!(self.def.kind, TableKind::Table(Organisation::Keyed))
+        matches!(self.def.kind, TableKind::Table(TableOrganization::Keyed))
     }
 
     pub(crate) fn has_strings(&self) -> bool {

@@ -108,7 +108,7 @@ pub(super) struct StoredTable {
 
 /// What becomes of a table's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RowsFate {
+pub(super) enum RowsMigration {
     /// There are none yet.
     Begin,
     Stay,
@@ -117,14 +117,14 @@ pub(super) enum RowsFate {
 
 /// What becomes of a table.
 #[allow(clippy::large_enum_variant, reason = "there are as many as tables, for as long as a change takes")]
-enum Fate {
+enum TableMigration {
     /// Its rows stay where they are, with these indexes.
-    Stays(Vec<IndexFate>),
+    Stays(Vec<IndexMigration>),
     Replaced(StoredTable),
 }
 
 #[allow(clippy::large_enum_variant, reason = "there are few, and only during a change")]
-enum IndexFate {
+enum IndexMigration {
     /// The one at that place.
     Stays(usize),
     New(Index),
@@ -254,18 +254,18 @@ impl Store {
             return Ok(BTreeMap::new());
         }
         let shapes: Arc<[Shape]> = shapes(&catalog).into();
-        let mut fates: Vec<Fate> = Vec::with_capacity(shapes.len());
+        let mut fates: Vec<TableMigration> = Vec::with_capacity(shapes.len());
         for id in 0..shapes.len() as TableId {
             let fate = match known.remove(&id) {
-                Some(table) => Ok(Fate::Replaced(table)),
+                Some(table) => Ok(TableMigration::Replaced(table)),
                 None => self.fate(&catalog, &shapes, &fates, id, now_us),
             };
             match fate {
                 Ok(fate) => fates.push(fate),
                 Err(error) => {
                     let tables = fates.into_iter().filter_map(|fate| match fate {
-                        Fate::Replaced(table) => Some(table),
-                        Fate::Stays(_) => None,
+                        TableMigration::Replaced(table) => Some(table),
+                        TableMigration::Stays(_) => None,
                     });
                     self.replaced.extend(tables.chain(known.into_values()));
                     return Err(error);
@@ -278,12 +278,12 @@ impl Store {
         for (id, fate) in (0..).zip(fates) {
             let old = before.next();
             let StoredTable { mut table, view } = match (fate, old) {
-                (Fate::Replaced(new), old) => {
+                (TableMigration::Replaced(new), old) => {
                     replaced.extend(old.map(|old| (id, old)));
                     new
                 }
-                (Fate::Stays(indexes), Some(old)) => with_indexes(old, indexes, catalog.table(id)),
-                (Fate::Stays(_), None) => unreachable!("only what is there stays"),
+                (TableMigration::Stays(indexes), Some(old)) => with_indexes(old, indexes, catalog.table(id)),
+                (TableMigration::Stays(_), None) => unreachable!("only what is there stays"),
             };
             table.views.clear();
             self.tables.push(table);
@@ -305,29 +305,29 @@ impl Store {
         &self,
         catalog: &Catalog,
         shapes: &[Shape],
-        fates: &[Fate],
+        fates: &[TableMigration],
         id: TableId,
         now_us: i64,
-    ) -> Result<Fate, CatalogChangeError> {
+    ) -> Result<TableMigration, CatalogChangeError> {
         let (new, shape) = (catalog.table(id), &shapes[usize::from(id)]);
         let old = self.catalog.tables.get(usize::from(id));
         if let TableKind::View(view) = &new.kind {
-            let source_stays = matches!(fates[usize::from(view.source)], Fate::Stays(_));
+            let source_stays = matches!(fates[usize::from(view.source)], TableMigration::Stays(_));
             if source_stays && old.is_some_and(|old| is_same_view(&self.catalog, old, catalog, new)) {
-                return Ok(Fate::Stays(Vec::new()));
+                return Ok(TableMigration::Stays(Vec::new()));
             }
             let table = Table::new(catalog, id, shape);
             let view = match table.body {
                 Body::View => Some(self.new_view(catalog, id, &fates[usize::from(view.source)])?),
                 _ => None,
             };
-            return Ok(Fate::Replaced(StoredTable { table, view }));
+            return Ok(TableMigration::Replaced(StoredTable { table, view }));
         }
-        let replaced = |table| Ok(Fate::Replaced(StoredTable { table, view: None }));
+        let replaced = |table| Ok(TableMigration::Replaced(StoredTable { table, view: None }));
         let old = match (rows_fate(old, new), old) {
-            (RowsFate::Begin, _) | (_, None) => return replaced(Table::new(catalog, id, shape)),
-            (RowsFate::Stay, Some(old)) => return self.indexes(id, old, new).map(Fate::Stays),
-            (RowsFate::WrittenAnew, Some(old)) => old,
+            (RowsMigration::Begin, _) | (_, None) => return replaced(Table::new(catalog, id, shape)),
+            (RowsMigration::Stay, Some(old)) => return self.indexes(id, old, new).map(TableMigration::Stays),
+            (RowsMigration::WrittenAnew, Some(old)) => old,
         };
         if old.is_stream() || new.is_stream() {
             return Err(CatalogChangeError::Stream { table: id });
@@ -341,14 +341,14 @@ impl Store {
 
     /// A view that is new, or whose source's rows are; over a stream it begins with the rows to come, for the
     /// first ones may have been trimmed.
-    fn new_view(&self, catalog: &Catalog, id: TableId, source: &Fate) -> Result<View, WriteError> {
+    fn new_view(&self, catalog: &Catalog, id: TableId, source: &TableMigration) -> Result<View, WriteError> {
         let TableKind::View(of) = &catalog.table(id).kind else { unreachable!("it was seen to be a view") };
         if catalog.table(of.source).is_stream() {
             return Ok(View::new(ViewPlan::new(catalog, catalog.table(id), of), true));
         }
         let source = match source {
-            Fate::Stays(_) => self.table(of.source),
-            Fate::Replaced(source) => &source.table,
+            TableMigration::Stays(_) => self.table(of.source),
+            TableMigration::Replaced(source) => &source.table,
         };
         counted_view(catalog, id, of, source.pages(), &mut || ())
     }
@@ -359,10 +359,10 @@ impl Store {
         id: TableId,
         old: &TableDef,
         new: &TableDef,
-    ) -> Result<Vec<IndexFate>, CatalogChangeError> {
+    ) -> Result<Vec<IndexMigration>, CatalogChangeError> {
         let fates = known_indexes(old, new).into_iter().enumerate().map(|(place, known)| match known {
-            Some(known) => Ok(IndexFate::Stays(known)),
-            None => Ok(IndexFate::New(filled_index(new, id, place, &self.table(id).body, &mut || ())?)),
+            Some(known) => Ok(IndexMigration::Stays(known)),
+            None => Ok(IndexMigration::New(filled_index(new, id, place, &self.table(id).body, &mut || ())?)),
         });
         fates.collect()
     }
@@ -387,15 +387,15 @@ pub(super) fn has_new_indexes(old: &TableDef, new: &TableDef) -> bool {
 }
 
 /// `old`: what has the table's number before.
-pub(super) fn rows_fate(old: Option<&TableDef>, new: &TableDef) -> RowsFate {
+pub(super) fn rows_fate(old: Option<&TableDef>, new: &TableDef) -> RowsMigration {
     match old {
         Some(old) if old.name == new.name && old.is_view() == new.is_view() => {
             match has_same_rows(old, new) {
-                true => RowsFate::Stay,
-                false => RowsFate::WrittenAnew,
+                true => RowsMigration::Stay,
+                false => RowsMigration::WrittenAnew,
             }
         }
-        _ => RowsFate::Begin,
+        _ => RowsMigration::Begin,
     }
 }
 
@@ -487,14 +487,14 @@ fn filled_index(
     }
 }
 
-fn with_indexes(old: StoredTable, fates: Vec<IndexFate>, definition: &TableDef) -> StoredTable {
+fn with_indexes(old: StoredTable, fates: Vec<IndexMigration>, definition: &TableDef) -> StoredTable {
     let StoredTable { mut table, view } = old;
     let mut before: Vec<Option<Index>> = table.indexes.drain(..).map(Some).collect();
     let uniques = index_definitions(definition).map(|(_, unique)| unique);
     for (fate, unique) in fates.into_iter().zip(uniques) {
         let mut index = match fate {
-            IndexFate::Stays(place) => before[place].take().expect("each stays in one place"),
-            IndexFate::New(index) => index,
+            IndexMigration::Stays(place) => before[place].take().expect("each stays in one place"),
+            IndexMigration::New(index) => index,
         };
         index.unique = unique;
         table.indexes.push(index);

@@ -91,23 +91,23 @@ pub(crate) struct ChunkPages {
     fixed_width: usize,
     row_width: usize,
     pub(crate) count: u64,
-    pub(crate) arrangement: Arrangement,
+    pub(crate) arrangement: LayoutVersion,
 }
 
 /// Two of them are equal if, between their moments, rows were only added or have expired, and none has moved
 /// to another chunk.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Arrangement(Arc<()>);
+pub(crate) struct LayoutVersion(Arc<()>);
 
-impl Arrangement {
+impl LayoutVersion {
     /// Makes it differ from its clones, at no cost if there are none.
     pub(crate) fn end(&mut self) {
         Arc::make_mut(&mut self.0);
     }
 }
 
-impl PartialEq for Arrangement {
-    fn eq(&self, other: &Arrangement) -> bool {
+impl PartialEq for LayoutVersion {
+    fn eq(&self, other: &LayoutVersion) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
@@ -159,7 +159,7 @@ impl ChunkPages {
             let places = (PAGE_BYTES / size).min(1 << PLACE_BITS);
             ClassPages { pages: CowPages::default(), capacity, size, places }
         });
-        let (tails, arrangement) = (has_tails.then(Tails::default), Arrangement::default());
+        let (tails, arrangement) = (has_tails.then(Tails::default), LayoutVersion::default());
         ChunkPages { classes, tails, fixed_width, row_width, count: 0, arrangement }
     }
 

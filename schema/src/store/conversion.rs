@@ -2,7 +2,7 @@
 
 use super::catalog_change::{CatalogChangeError, takes_all};
 use crate::{
-    catalog::{Organisation, TableDef, TableId, TableKind},
+    catalog::{TableOrganization, TableDef, TableId, TableKind},
     record::{self, default_value},
     row::{RowBuf, RowRef, Slot},
 };
@@ -77,7 +77,7 @@ impl<'a> Conversion<'a> {
     /// `None`: the new table is no history, and its rows have no order.
     pub(super) fn order(&self) -> Option<Order> {
         let clustering = |table: &'a TableDef| match table.kind {
-            TableKind::Table(Organisation::History { key, time }) => {
+            TableKind::Table(TableOrganization::History { key, time }) => {
                 Some((&table.columns[key], &table.columns[time].name))
             }
             _ => None,

@@ -1,13 +1,13 @@
 //! What a store holds, as one number; and what it takes. For comparing copies, and for statistics.
 
-use super::{Frozen, Store, TableMemory, id_table::bytes_hash, table::Body};
+use super::{ReadSnapshot, Store, TableMemory, id_table::bytes_hash, table::Body};
 use crate::{catalog::TableId, row::RowRef};
 
 fn row_hash(row: RowRef<'_>) -> u64 {
     bytes_hash(row.fixed) ^ bytes_hash(row.tail).rotate_left(32)
 }
 
-impl Frozen {
+impl ReadSnapshot {
     /// A checksum of a table's rows, whatever their order.
     pub fn table_digest(&self, table: TableId) -> u64 {
         self.scan(table).map(|row| row_hash(row.row())).fold(0, u64::wrapping_add)

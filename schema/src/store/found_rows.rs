@@ -9,7 +9,7 @@ use super::{
 use crate::row::RowRef;
 
 #[derive(Debug)]
-pub(crate) struct FoundRows {
+pub(crate) struct HashedRows {
     pub(crate) rows: Rows,
     ids: IdTable,
     /// `None` for a heap.
@@ -22,9 +22,9 @@ pub(crate) struct FoundRows {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Vacancy(u32);
 
-impl FoundRows {
-    pub(crate) fn new(width: usize, has_tails: bool, keying: Option<Keying>) -> FoundRows {
-        FoundRows { rows: Rows::new(width, has_tails), ids: IdTable::default(), keying, scratch: Vec::new() }
+impl HashedRows {
+    pub(crate) fn new(width: usize, has_tails: bool, keying: Option<Keying>) -> HashedRows {
+        HashedRows { rows: Rows::new(width, has_tails), ids: IdTable::default(), keying, scratch: Vec::new() }
     }
 
     pub(crate) fn keying(&self) -> &Keying {

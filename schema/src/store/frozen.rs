@@ -13,7 +13,7 @@ use crate::{
 
 /// A partition as it stood at one moment.
 #[derive(Debug)]
-pub struct Frozen {
+pub struct ReadSnapshot {
     pub(super) catalog: Arc<Catalog>,
     pub(super) shapes: Arc<[Shape]>,
     pub(super) tables: Vec<Contents>,
@@ -27,7 +27,7 @@ pub struct Frozen {
 )]
 pub(super) enum Contents {
     Rows(RowPages),
-    History(FrozenHistory),
+    History(HistoryPages),
     Stream(StreamRows),
     View {
         plan: Arc<ViewPlan>,
@@ -35,28 +35,28 @@ pub(super) enum Contents {
         values: RowPages,
     },
     Runs(Arc<ViewPlan>),
-    /// [`Frozen::narrow`] has let it go.
+    /// [`ReadSnapshot::narrow`] has let it go.
     Absent,
 }
 
 #[derive(Debug)]
-pub(super) struct FrozenHistory {
+pub(super) struct HistoryPages {
     pub(super) pages: ChunkPages,
     pub(super) time: TimeColumn,
 }
 
 const _: () = {
     const fn is_shared<T: Send + Sync + 'static>() {}
-    is_shared::<Frozen>();
+    is_shared::<ReadSnapshot>();
 };
 
 impl Store {
     /// A copy of the partition as it stands, for other threads: clones one pointer for a megabyte of rows.
-    pub fn freeze(&self) -> Frozen {
+    pub fn freeze(&self) -> ReadSnapshot {
         let freeze = |(id, table): (usize, &super::table::Table)| match &table.body {
             Body::Rows(rows) => Contents::Rows(rows.rows.pages.freeze()),
             Body::History(history) => {
-                Contents::History(FrozenHistory { pages: history.chunks.freeze(), time: history.time })
+                Contents::History(HistoryPages { pages: history.chunks.freeze(), time: history.time })
             }
             Body::Stream(stream) => Contents::Stream(stream.freeze()),
             Body::View => {
@@ -69,7 +69,7 @@ impl Store {
             }
             Body::Runs(plan) => Contents::Runs(plan.clone()),
         };
-        Frozen {
+        ReadSnapshot {
             catalog: self.catalog.clone(),
             shapes: self.shapes.clone(),
             tables: self.tables.iter().enumerate().map(freeze).collect(),
@@ -77,7 +77,7 @@ impl Store {
     }
 }
 
-impl Frozen {
+impl ReadSnapshot {
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
@@ -143,7 +143,7 @@ impl Frozen {
     }
 }
 
-impl FrozenHistory {
+impl HistoryPages {
     pub(super) fn count(&self) -> u64 {
         self.pages.count
     }

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use super::{Store, WriteError, shape::Belonging};
+use super::{Store, WriteError, shape::Partitioning};
 use crate::{
     catalog::{TableDef, TableId},
     ring::Ring,
@@ -135,16 +135,16 @@ impl Store {
         }
         let (Some(scope), Some(home)) = (self.guard.scope, &mut self.guard.home) else { return Ok(()) };
         let error = match &self.shapes[usize::from(table)].belonging {
-            Belonging::Integer { offset, width } if !home.has_integer(row.integer(*offset, *width)) => {
+            Partitioning::Integer { offset, width } if !home.has_integer(row.integer(*offset, *width)) => {
                 WriteError::OtherPartition { table }
             }
-            Belonging::Bytes { ordinal }
+            Partitioning::Bytes { ordinal }
                 if row.tail_value(*ordinal).map(|key| home.ring.partition_of_bytes(key))
                     != Some(home.partition) =>
             {
                 WriteError::OtherPartition { table }
             }
-            Belonging::Everywhere if scope == Scope::One => WriteError::Replicated { table },
+            Partitioning::Everywhere if scope == Scope::One => WriteError::Replicated { table },
             _ => return Ok(()),
         };
         self.refuse(error)
@@ -155,7 +155,7 @@ impl Store {
     pub(super) fn guard_table(&mut self, table: TableId) -> Result<(), WriteError> {
         if self.guard.scope == Some(Scope::One)
             && self.guard.home.is_some()
-            && matches!(self.shapes[usize::from(table)].belonging, Belonging::Everywhere)
+            && matches!(self.shapes[usize::from(table)].belonging, Partitioning::Everywhere)
         {
             return self.refuse(WriteError::Replicated { table });
         }

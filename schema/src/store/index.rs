@@ -16,10 +16,10 @@ use super::{
     expression_key::ExpressionKey,
     history::{History, HistoryRows},
     key::{self, KeyColumn},
-    leaves::{ENTRY_MAX, Leaves, LeavesBack, LeavesRange},
+    leaves::{ENTRY_MAX, Leaves, ReverseLeaves, LeavesRange},
 };
 use crate::{
-    catalog::{Organisation, TableDef, TableKind, UniqueExpressions},
+    catalog::{TableOrganization, TableDef, TableKind, UniqueExpressions},
     row::{RowRef, Slot},
     types::Type,
 };
@@ -30,7 +30,7 @@ pub(crate) struct Index {
     columns: Vec<KeyColumn>,
     /// Of a history's entries: the columns, then key and time if they are not among them.
     entry_columns: Vec<KeyColumn>,
-    finds: Finds,
+    finds: RowLookup,
     pub(crate) unique: Option<UniqueKey>,
     entries: Entries,
     /// The quick way to an entry, if there is one.
@@ -48,7 +48,7 @@ pub(crate) enum IndexKey<'a> {
 
 /// How an entry finds its rows.
 #[derive(Clone, Copy, Debug)]
-enum Finds {
+enum RowLookup {
     ByRowId,
     /// Positions of the clustering key and the time in `entry_columns`.
     ByClustering {
@@ -87,7 +87,7 @@ impl Index {
                 return Index {
                     columns: Vec::new(),
                     entry_columns: Vec::new(),
-                    finds: Finds::ByRowId,
+                    finds: RowLookup::ByRowId,
                     unique,
                     entries: Entries::Variable(EntrySet::default()),
                     numbers: None,
@@ -100,18 +100,18 @@ impl Index {
         let columns_of: Vec<KeyColumn> = columns.iter().map(column).collect();
         let mut all = columns.to_vec();
         let finds = match table.kind {
-            TableKind::Table(Organisation::History { key, time }) => {
+            TableKind::Table(TableOrganization::History { key, time }) => {
                 all.extend([key, time].into_iter().filter(|c| !columns.contains(c)));
                 let position = |c| all.iter().position(|other| *other == c).expect("it is among them");
-                Finds::ByClustering { key: position(key), time: position(time) }
+                RowLookup::ByClustering { key: position(key), time: position(time) }
             }
-            _ => Finds::ByRowId,
+            _ => RowLookup::ByRowId,
         };
         let entry_columns: Vec<KeyColumn> = all.iter().map(column).collect();
         let is_clustering = unique.is_none()
-            && matches!(finds, Finds::ByClustering { key: 0, time: 1 })
+            && matches!(finds, RowLookup::ByClustering { key: 0, time: 1 })
             && columns.len() >= 2;
-        let row_id = if matches!(finds, Finds::ByRowId) { ROW_ID } else { 0 };
+        let row_id = if matches!(finds, RowLookup::ByRowId) { ROW_ID } else { 0 };
         let width = entry_columns.iter().map(KeyColumn::width).sum::<Option<usize>>().map(|w| w + row_id);
         let is_time = |column: Option<&KeyColumn>| column.is_some_and(|it| it.column_type == Type::Timestamp);
         let entries = match width {
@@ -367,13 +367,13 @@ impl Index {
     }
 
     /// The entries below a bound, or all, the last one first.
-    pub(crate) fn entries_before(&self, end: Option<&[u8]>) -> EntriesBack<'_> {
+    pub(crate) fn entries_before(&self, end: Option<&[u8]>) -> ReverseEntries<'_> {
         match &self.entries {
             Entries::Clustering | Entries::Batch(_) => unreachable!("there are no entries to be asked"),
-            Entries::Fixed(leaves) => EntriesBack::Fixed(leaves.before(end)),
+            Entries::Fixed(leaves) => ReverseEntries::Fixed(leaves.before(end)),
             Entries::Variable(set) => {
                 let end = end.map_or(Bound::Unbounded, Bound::Excluded);
-                EntriesBack::Variable(set.range::<[u8], _>((Bound::Unbounded, end)))
+                ReverseEntries::Variable(set.range::<[u8], _>((Bound::Unbounded, end)))
             }
         }
     }
@@ -384,7 +384,7 @@ impl Index {
 
     /// The number of the row that an entry finds.
     pub(crate) fn row_id(&self, entry: &[u8]) -> Option<u32> {
-        matches!(self.finds, Finds::ByRowId).then(|| row_id(entry))
+        matches!(self.finds, RowLookup::ByRowId).then(|| row_id(entry))
     }
 
     /// The rows of a history that an entry finds, oldest first.
@@ -420,7 +420,7 @@ impl Index {
     /// The key, in its encoding, and the time by which an entry finds the rows of a history.
     #[inline]
     pub(crate) fn clustering_of<'e>(&self, mut entry: &'e [u8]) -> (&'e [u8], i64) {
-        let Finds::ByClustering { key, time } = self.finds else { unreachable!("the rows have numbers") };
+        let RowLookup::ByClustering { key, time } = self.finds else { unreachable!("the rows have numbers") };
         let (mut key_bytes, mut time_us) = (&[][..], 0);
         for (position, column) in self.entry_columns.iter().enumerate() {
             let length = column.width().or_else(|| key::measure(&[*column], entry));
@@ -492,7 +492,7 @@ fn row_id(entry: &[u8]) -> u32 {
 #[inline]
 fn fixed_entry<'b>(
     columns: &[KeyColumn],
-    finds: Finds,
+    finds: RowLookup,
     row: RowRef<'_>,
     id: u32,
     buffer: &'b mut [u8; ENTRY_MAX],
@@ -504,16 +504,16 @@ fn fixed_entry<'b>(
         key::encode_fixed(&row.fixed[offset as usize..], column.column_type, &mut buffer[at..at + width]);
         at += width;
     }
-    if let Finds::ByRowId = finds {
+    if let RowLookup::ByRowId = finds {
         buffer[at..at + ROW_ID].copy_from_slice(&id.to_be_bytes());
         at += ROW_ID;
     }
     &buffer[..at]
 }
 
-fn entry(columns: &[KeyColumn], finds: Finds, row: RowRef<'_>, id: u32) -> Vec<u8> {
+fn entry(columns: &[KeyColumn], finds: RowLookup, row: RowRef<'_>, id: u32) -> Vec<u8> {
     let mut entry = key::of_row(row, columns);
-    if let Finds::ByRowId = finds {
+    if let RowLookup::ByRowId = finds {
         entry.extend_from_slice(&id.to_be_bytes());
     }
     entry
@@ -523,7 +523,7 @@ fn entry(columns: &[KeyColumn], finds: Finds, row: RowRef<'_>, id: u32) -> Vec<u
 fn any_entry(
     expressions: Option<&ExpressionKey>,
     columns: &[KeyColumn],
-    finds: Finds,
+    finds: RowLookup,
     row: RowRef<'_>,
     id: u32,
 ) -> Option<Box<[u8]>> {
@@ -551,18 +551,18 @@ pub(crate) fn is_below(key: &[u8], to: Bound<&[u8]>) -> bool {
 
 /// Entries of an index, the last one first.
 #[derive(Debug)]
-pub(crate) enum EntriesBack<'a> {
-    Fixed(LeavesBack<'a>),
+pub(crate) enum ReverseEntries<'a> {
+    Fixed(ReverseLeaves<'a>),
     Variable(btree_set::Range<'a, Box<[u8]>>),
 }
 
-impl<'a> Iterator for EntriesBack<'a> {
+impl<'a> Iterator for ReverseEntries<'a> {
     type Item = &'a [u8];
 
     fn next(&mut self) -> Option<&'a [u8]> {
         match self {
-            EntriesBack::Fixed(entries) => entries.next(),
-            EntriesBack::Variable(entries) => entries.next_back().map(|entry| &**entry),
+            ReverseEntries::Fixed(entries) => entries.next(),
+            ReverseEntries::Variable(entries) => entries.next_back().map(|entry| &**entry),
         }
     }
 }

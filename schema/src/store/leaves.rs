@@ -384,11 +384,11 @@ impl Leaves {
     }
 
     /// The entries below a bound, or all, the last one first.
-    pub(crate) fn before(&self, end: Option<&[u8]>) -> LeavesBack<'_> {
+    pub(crate) fn before(&self, end: Option<&[u8]>) -> ReverseLeaves<'_> {
         let mut earlier = self.directory.range(..=end.map_or(ABOVE_ALL, pad));
         let leaf = &self.leaves[*earlier.next_back().expect("the first leaf stands at zeros").1 as usize];
         let place = leaf.partition_point(self.width, |entry| end.is_none_or(|end| entry < end));
-        LeavesBack { leaves: self, earlier, entries: &leaf.bytes[..place * self.width] }
+        ReverseLeaves { leaves: self, earlier, entries: &leaf.bytes[..place * self.width] }
     }
 
     pub(crate) fn allocated_bytes(&self) -> u64 {
@@ -427,14 +427,14 @@ impl<'a> Iterator for LeavesRange<'a> {
 
 /// Entries, the last one first.
 #[derive(Debug)]
-pub(crate) struct LeavesBack<'a> {
+pub(crate) struct ReverseLeaves<'a> {
     leaves: &'a Leaves,
     earlier: btree_map::Range<'a, Padded, u32>,
     /// What is still to come of the present leaf.
     entries: &'a [u8],
 }
 
-impl<'a> Iterator for LeavesBack<'a> {
+impl<'a> Iterator for ReverseLeaves<'a> {
     type Item = &'a [u8];
 
     fn next(&mut self) -> Option<&'a [u8]> {

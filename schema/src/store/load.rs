@@ -25,7 +25,7 @@ struct Loader {
 }
 
 impl Store {
-    /// A store from the sections that [`super::Frozen::write`] gave, in their order.
+    /// A store from the sections that [`super::ReadSnapshot::write`] gave, in their order.
     pub fn load<B: AsRef<[u8]>>(
         catalog: Arc<Catalog>,
         sections: impl IntoIterator<Item = (u32, B)>,

@@ -1,5 +1,5 @@
 //! The rows of one partition, with their indexes, views, undo and effects. Never knows: IO, clocks, other
-//! partitions, who calls it. Runs on the thread of its executor; what is read elsewhere is a [`Frozen`] view,
+//! partitions, who calls it. Runs on the thread of its executor; what is read elsewhere is a [`ReadSnapshot`] view,
 //! a [`HistorySlice`] or a [`StreamSlice`].
 
 mod apply;
@@ -58,16 +58,16 @@ mod written;
 pub use catalog_change::{CatalogChangeError, NextCatalog, ReplacedTables};
 pub use cpu_cache::{prefetch_behind, prefetch_bytes, prefetch_line};
 pub use effect::{EffectError, Malformed};
-pub use frozen::Frozen;
+pub use frozen::ReadSnapshot;
 pub use guard::{Scope, TokenColumns};
 pub use history::History;
 pub use pages::{PageNumber, TablePages};
 pub use partition::{IndexRange, Store};
-pub use prefetch::{Extent, GroupAhead, KeyTag, RowPrefetch};
+pub use prefetch::{Extent, GroupPrefetch, KeyTag, RowPrefetch};
 pub use preparation::Preparation;
-pub use slices::{HistorySlice, SlicePlace};
+pub use slices::{HistorySlice, SliceCursor};
 pub use stream::StreamSlice;
-pub use sweep::SweepPlace;
+pub use sweep::SweepCursor;
 pub use timeline::{EdgeTotals, Timeline};
 pub use totals::{Measure, Summands};
 pub use written::RowCounts;
@@ -89,7 +89,7 @@ pub type PageVisitor<'v, 'a, E> = &'v mut dyn FnMut(&mut Vec<RowRef<'a>>) -> Res
 
 /// A point between two changes, to roll back to or to forget undo before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Mark {
+pub struct Savepoint {
     undo_at: u64,
     effects_at: u64,
 }

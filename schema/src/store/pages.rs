@@ -3,7 +3,7 @@
 //! them are still there as they were, and where he has to look again.
 
 use super::{
-    Frozen, PageVisitor, Store,
+    ReadSnapshot, PageVisitor, Store,
     chunks::ChunkPages,
     frozen::Contents,
     history::TimeColumn,
@@ -48,7 +48,7 @@ impl Table {
     }
 }
 
-impl Frozen {
+impl ReadSnapshot {
     /// # Panics
     /// If it is a stream or a view.
     pub fn pages(&self, table: TableId) -> TablePages<'_> {

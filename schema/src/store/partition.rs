@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    History, Mark, RowCow, RowId,
+    History, Savepoint, RowCow, RowId,
     catalog_change::{EarlierCatalog, StoredTable},
     guard::Guard,
     index::{EntryRange, Index},
@@ -17,7 +17,7 @@ use super::{
     shape::{Shape, shapes},
     stream::StreamSlice,
     table::{Body, Table},
-    undo::Undo,
+    undo::UndoLog,
     view::{View, visible_rows},
     view_plan::ViewPlan,
 };
@@ -35,7 +35,7 @@ pub struct Store {
     pub(super) tables: Vec<Table>,
     /// The stored views, each at its own number.
     pub(super) views: Vec<Option<View>>,
-    pub(super) undo: Undo,
+    pub(super) undo: UndoLog,
     /// Trims whose rows are still there to be shown again: undo position before it, stream, first offset
     /// after it.
     pub(super) trims: VecDeque<(u64, TableId, u64)>,
@@ -77,7 +77,7 @@ impl Store {
             shapes,
             tables,
             views,
-            undo: Undo::default(),
+            undo: UndoLog::default(),
             trims: Default::default(),
             earlier_catalogs: Default::default(),
             replaced: Vec::new(),
@@ -258,8 +258,8 @@ impl Store {
 
     /// A point between two changes, here and now.
     #[inline]
-    pub fn mark(&self) -> Mark {
-        Mark { undo_at: self.undo.end(), effects_at: self.effects_base + self.effects.len() as u64 }
+    pub fn mark(&self) -> Savepoint {
+        Savepoint { undo_at: self.undo.end(), effects_at: self.effects_base + self.effects.len() as u64 }
     }
 
     /// How a table's keys are looked for.

@@ -4,7 +4,7 @@ use super::{
     RowId, Store,
     chunks::ChunkId,
     cpu_cache::{BATCH_KEYS, prefetch_bytes, prefetch_entry},
-    found_rows::FoundRows,
+    found_rows::HashedRows,
     history::HistoryRows,
     id_table::{IdTable, bytes_tag, integer_tag},
     table::Body,
@@ -14,7 +14,7 @@ use crate::{catalog::TableId, row::RowRef};
 
 /// A group of a stored view that is about to be counted.
 #[derive(Clone, Copy, Debug)]
-pub struct GroupAhead {
+pub struct GroupPrefetch {
     view: TableId,
     tag: u32,
 }
@@ -25,7 +25,7 @@ pub struct GroupAhead {
 #[derive(Debug)]
 pub struct RowPrefetch<'a> {
     /// With the key's tag at first, then the number of its row.
-    rows: Vec<(&'a FoundRows, u32, Extent)>,
+    rows: Vec<(&'a HashedRows, u32, Extent)>,
     /// With the key's tag at first, then the number of a chunk; and how many more rows are wanted.
     histories: Vec<(&'a HistoryRows, u64, usize)>,
 }
@@ -130,9 +130,9 @@ impl Store {
     /// Asks for what looking up that group, in the encoding of [`super::key`], looks at first. `None` when
     /// the view's rows are not stored.
     #[inline]
-    pub fn prefetch_group(&self, view: TableId, group: &[u8]) -> Option<GroupAhead> {
+    pub fn prefetch_group(&self, view: TableId, group: &[u8]) -> Option<GroupPrefetch> {
         let tag = self.stored_view(view)?.prefetch(group);
-        Some(GroupAhead { view, tag })
+        Some(GroupPrefetch { view, tag })
     }
 
     /// The same for the groups that a row of a stream will be counted in, which are added to `groups`.
@@ -140,23 +140,23 @@ impl Store {
         &mut self,
         stream: TableId,
         row: RowRef<'_>,
-        groups: &mut Vec<GroupAhead>,
+        groups: &mut Vec<GroupPrefetch>,
     ) {
         for &view in &self.tables[usize::from(stream)].views {
             let tag = self.views[usize::from(view)].as_mut().and_then(|stored| stored.prefetch_for(row));
-            groups.extend(tag.map(|tag| GroupAhead { view, tag }));
+            groups.extend(tag.map(|tag| GroupPrefetch { view, tag }));
         }
     }
 
     /// Asks for the group's row: some time after [`Store::prefetch_group`].
     #[inline]
-    pub fn prefetch_group_row(&self, group: GroupAhead) {
+    pub fn prefetch_group_row(&self, group: GroupPrefetch) {
         self.stored_view(group.view).iter().for_each(|view| view.prefetch_row(group.tag));
     }
 
     /// Asks for the strings of the group's row: some time after [`Store::prefetch_group_row`].
     #[inline]
-    pub fn prefetch_group_strings(&self, group: GroupAhead) {
+    pub fn prefetch_group_strings(&self, group: GroupPrefetch) {
         self.stored_view(group.view).iter().for_each(|view| view.prefetch_strings(group.tag));
     }
 

@@ -9,9 +9,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    CatalogChangeError, Frozen, NextCatalog, Store, WriteError,
+    CatalogChangeError, ReadSnapshot, NextCatalog, Store, WriteError,
     catalog_change::{
-        RowsFate, StoredTable, counted_view, has_new_indexes, is_partitioned_alike, is_same_view, rows_fate,
+        RowsMigration, StoredTable, counted_view, has_new_indexes, is_partitioned_alike, is_same_view, rows_fate,
         written_anew,
     },
     conversion::{Conversion, Order},
@@ -43,7 +43,7 @@ pub struct Preparation {
     refusal: Option<CatalogChangeError>,
     /// The tables are where they belong.
     is_used: bool,
-    follows: Follows,
+    follows: ChangeTracking,
 }
 
 /// Which rows of a table are to be taken in.
@@ -56,7 +56,7 @@ enum Missing<'a> {
 
 /// Whether the store remembers which rows are not taken in yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Follows {
+enum ChangeTracking {
     No,
     /// Those that were written since; the next view has all others.
     SinceNow,
@@ -109,14 +109,14 @@ impl Preparation {
             tables,
             refusal: None,
             is_used: false,
-            follows: Follows::No,
+            follows: ChangeTracking::No,
         })
     }
 
     /// Takes in what differs from the view before, the first time everything. How many rows that were. After
     /// an error the change would be refused, too, as far as one knows. `pause` is called row by row: there
     /// the thread may let others have the processor.
-    pub fn catch_up(&mut self, view: Frozen, pause: &mut dyn FnMut()) -> Result<usize, CatalogChangeError> {
+    pub fn catch_up(&mut self, view: ReadSnapshot, pause: &mut dyn FnMut()) -> Result<usize, CatalogChangeError> {
         // Another change came in between: then this one is refused, or that one undone.
         if !self.begins_from(view.catalog()) {
             return Ok(0);
@@ -129,8 +129,8 @@ impl Preparation {
         for (prepared, view) in self.tables.iter_mut().zip(views) {
             prepared.seen = Some(view);
         }
-        if self.follows == Follows::SinceNow {
-            self.follows = Follows::Yes;
+        if self.follows == ChangeTracking::SinceNow {
+            self.follows = ChangeTracking::Yes;
         }
         Ok(count)
     }
@@ -158,14 +158,14 @@ impl Preparation {
             return false;
         }
         if !self.needs_views() && self.tables.iter().all(|prepared| prepared.seen.is_none()) {
-            self.follows = Follows::Yes;
+            self.follows = ChangeTracking::Yes;
             for prepared in &mut self.tables {
                 prepared.numbers = Some(RowNumbers(Vec::with_capacity(store.count(prepared.id) as usize)));
                 store.remember_all_as_written(prepared.id, WRITTEN_MAX);
             }
             return true;
         }
-        self.follows = Follows::SinceNow;
+        self.follows = ChangeTracking::SinceNow;
         let by_number = self.tables.iter().filter(|prepared| prepared.can_follow());
         by_number.for_each(|prepared| store.remember_written(prepared.id, WRITTEN_MAX));
         self.tables.iter().all(PreparedTable::can_follow)
@@ -178,7 +178,7 @@ impl Preparation {
         counts: RowCounts,
     ) -> Result<RowCounts, CatalogChangeError> {
         let mut left = RowCounts::default();
-        if self.follows != Follows::Yes || !self.begins_from(store.catalog()) {
+        if self.follows != ChangeTracking::Yes || !self.begins_from(store.catalog()) {
             return Ok(left);
         }
         for place in 0..self.tables.len() {
@@ -208,7 +208,7 @@ impl Preparation {
         for place in 0..self.tables.len() {
             let id = self.tables[place].id;
             let written = match self.follows {
-                Follows::Yes if self.tables[place].can_follow() => {
+                ChangeTracking::Yes if self.tables[place].can_follow() => {
                     store.take_some_written(id, RowCounts::ALL).map(|(rows, _)| rows)
                 }
                 _ => None,
@@ -296,10 +296,10 @@ impl Store {
 /// change brings back the table as it was.
 fn is_written_anew(old: &TableDef, new: &TableDef) -> bool {
     match rows_fate(Some(old), new) {
-        RowsFate::Begin => false,
-        RowsFate::Stay => !new.is_stream() && has_new_indexes(old, new),
+        RowsMigration::Begin => false,
+        RowsMigration::Stay => !new.is_stream() && has_new_indexes(old, new),
         // Other changes are refused, unless the table is empty.
-        RowsFate::WrittenAnew => !old.is_stream() && !new.is_stream() && is_partitioned_alike(old, new),
+        RowsMigration::WrittenAnew => !old.is_stream() && !new.is_stream() && is_partitioned_alike(old, new),
     }
 }
 
@@ -320,7 +320,7 @@ fn prepare_view(
         if prepared.table.is_some() || !old.is_some_and(|old| is_same_view(before, old, after, new)) {
             prepared.views.push(view());
         }
-    } else if rows_fate(before.tables.get(usize::from(of.source)), source) == RowsFate::Stay
+    } else if rows_fate(before.tables.get(usize::from(of.source)), source) == RowsMigration::Stay
         && !old.is_some_and(|old| is_same_view(before, old, after, new))
     {
         tables.push(PreparedTable { views: vec![view()], ..PreparedTable::new(of.source, None) });

@@ -1,6 +1,6 @@
 //! Undoing changes that were not committed, and forgetting how to undo those that were.
 
-use super::{Mark, Store, table::Body, undo::Inverse};
+use super::{Savepoint, Store, table::Body, undo::Inverse};
 use crate::{catalog::TableId, row::RowRef};
 
 impl Store {
@@ -9,14 +9,14 @@ impl Store {
     ///
     /// # Panics
     /// When the mark is before the last release.
-    pub fn rollback_to(&mut self, mark: Mark) {
+    pub fn rollback_to(&mut self, mark: Savepoint) {
         assert!(mark.undo_at >= self.undo.start(), "what the mark says is committed");
         self.undo_to(mark.undo_at);
         self.effects.truncate(mark.effects_at.saturating_sub(self.effects_base) as usize);
     }
 
     /// Forgets the undo of every change before the mark: they are committed.
-    pub fn release_to(&mut self, mark: Mark) {
+    pub fn release_to(&mut self, mark: Savepoint) {
         self.undo.forget_before(mark.undo_at);
         while let Some(&(before, stream, first_offset)) = self.trims.front()
             && before < mark.undo_at

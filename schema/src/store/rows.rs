@@ -260,7 +260,7 @@ impl RowPages {
             let page_before = before.pages.get(number);
             let changed = match page_before {
                 Some(page_before) if self.pages_tell_all() => self.changed_places(page, page_before),
-                _ => PlaceSet::ALL,
+                _ => SlotSet::ALL,
             };
             for place in changed.iter(self.rows_per_page) {
                 let old = page_before.filter(|page| is_live(page, place));
@@ -286,9 +286,9 @@ impl RowPages {
 
     /// Places whose bytes may differ, and some beside them: bytes are compared many at a time, for mostly one
     /// row of a page has changed.
-    fn changed_places(&self, page: &BytesPage, page_before: &BytesPage) -> PlaceSet {
+    fn changed_places(&self, page: &BytesPage, page_before: &BytesPage) -> SlotSet {
         const STEP: usize = 64;
-        let mut places = PlaceSet::default();
+        let mut places = SlotSet::default();
         let (live, live_before) = (live_bits(page), live_bits(page_before));
         let bits = live.iter().zip(live_before).rev().map(|(now, before)| now ^ before);
         bits.zip(&mut places.0).for_each(|(changed, places)| *places = changed);
@@ -358,12 +358,12 @@ impl RowPages {
 
 /// Some of a page's places, a bit each.
 #[derive(Clone, Copy, Default)]
-struct PlaceSet([u8; PLACE_BYTES]);
+struct SlotSet([u8; PLACE_BYTES]);
 
 const PLACE_BYTES: usize = PAGE_ROWS_MAX.div_ceil(8);
 
-impl PlaceSet {
-    const ALL: PlaceSet = PlaceSet([0xFF; PLACE_BYTES]);
+impl SlotSet {
+    const ALL: SlotSet = SlotSet([0xFF; PLACE_BYTES]);
 
     fn add(&mut self, place: usize) {
         self.0[place / 8] |= 1 << (place % 8);

@@ -3,7 +3,7 @@
 
 use super::{
     key,
-    values::PassingValues,
+    values::TransientValues,
     view_plan::ViewPlan,
     view_row::{Extremes, count, count_values},
 };
@@ -14,7 +14,7 @@ pub(crate) struct Runs<'p, I> {
     plan: &'p ViewPlan,
     rows: I,
     /// The group whose rows are being counted, and its key.
-    present: Option<(RowBuf, Vec<u8>, PassingValues)>,
+    present: Option<(RowBuf, Vec<u8>, TransientValues)>,
 }
 
 impl<'p, 'a, I: Iterator<Item = RowRef<'a>>> Runs<'p, I> {
@@ -28,7 +28,7 @@ impl<'a, I: Iterator<Item = RowRef<'a>>> Iterator for Runs<'_, I> {
 
     fn next(&mut self) -> Option<RowBuf> {
         let plan = self.plan;
-        let finish = |(mut image, ..): (RowBuf, Vec<u8>, PassingValues)| {
+        let finish = |(mut image, ..): (RowBuf, Vec<u8>, TransientValues)| {
             image.fixed.truncate(plan.visible_width);
             image
         };
@@ -41,7 +41,7 @@ impl<'a, I: Iterator<Item = RowRef<'a>>> Iterator for Runs<'_, I> {
             let group = key::of_row(image.as_ref(), &plan.key);
             let done = match &self.present {
                 Some((_, present, _)) if *present == group => None,
-                _ => self.present.replace((image, group, PassingValues::default())),
+                _ => self.present.replace((image, group, TransientValues::default())),
             };
             let (image, _, values) = self.present.as_mut().expect("a group is being counted");
             count(plan, image, row, false, false).expect("a view whose sums may overflow is stored");

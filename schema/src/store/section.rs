@@ -2,7 +2,7 @@
 //! `docs/FORMAT.md`, "Snapshot sections". Knows nothing of files and checksums.
 
 use super::{
-    frozen::{Contents, Frozen},
+    frozen::{Contents, ReadSnapshot},
     shape::{Shape, ShapeKind},
 };
 use crate::{
@@ -87,7 +87,7 @@ impl<'s, E> Section<'s, E> {
     }
 }
 
-impl Frozen {
+impl ReadSnapshot {
     /// Gives the snapshot's sections to `sink`, one after another: a kind and bytes, about 256 KiB of them.
     #[allow(clippy::type_complexity, reason = "a sink is a closure over two plain arguments")]
     pub fn write<E>(&self, sink: &mut dyn FnMut(u32, &[u8]) -> Result<(), E>) -> Result<(), E> {

@@ -2,7 +2,7 @@
 
 use super::key::KeyColumn;
 use crate::{
-    catalog::{Catalog, Organisation, TableDef, TableId, TableKind},
+    catalog::{Catalog, TableOrganization, TableDef, TableId, TableKind},
     row::{Layout, Slot},
     types::Type,
 };
@@ -18,14 +18,14 @@ pub(crate) struct Shape {
     pub(crate) key_is_fixed: bool,
     /// For each tail column, whether it must be UTF-8.
     pub(crate) tail_is_text: Vec<bool>,
-    pub(crate) belonging: Belonging,
+    pub(crate) belonging: Partitioning,
     /// Whether columns were added since the table was made.
     pub(crate) has_added_columns: bool,
 }
 
 /// What decides where a row belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Belonging {
+pub(crate) enum Partitioning {
     /// An integer column of the fixed part.
     Integer { offset: usize, width: usize },
     /// A VARCHAR or VARBINARY: that value of the tail.
@@ -36,15 +36,15 @@ pub(crate) enum Belonging {
     Anywhere,
 }
 
-impl Belonging {
-    fn of(table: &TableDef) -> Belonging {
+impl Partitioning {
+    fn of(table: &TableDef) -> Partitioning {
         let Some(column) = table.partition_column.filter(|_| !table.is_view()) else {
             let is_replicated = matches!(table.kind, TableKind::Table(_)) && !table.is_internal();
-            return if is_replicated { Belonging::Everywhere } else { Belonging::Anywhere };
+            return if is_replicated { Partitioning::Everywhere } else { Partitioning::Anywhere };
         };
         match (table.layout.slots[column], table.columns[column].column_type.fixed_width()) {
-            (Slot::Fixed { offset }, Some(width)) => Belonging::Integer { offset: offset as usize, width },
-            (Slot::Tail { ordinal }, _) => Belonging::Bytes { ordinal: ordinal as usize },
+            (Slot::Fixed { offset }, Some(width)) => Partitioning::Integer { offset: offset as usize, width },
+            (Slot::Tail { ordinal }, _) => Partitioning::Bytes { ordinal: ordinal as usize },
             (Slot::Fixed { .. }, None) => unreachable!("a value of the fixed part has a width"),
         }
     }
@@ -62,9 +62,9 @@ pub(crate) enum ShapeKind {
 impl Shape {
     pub(crate) fn new(table: &TableDef) -> Shape {
         let kind = match &table.kind {
-            TableKind::Table(Organisation::Keyed) => ShapeKind::Keyed,
-            TableKind::Table(Organisation::History { .. }) => ShapeKind::History,
-            TableKind::Table(Organisation::Heap) => ShapeKind::Heap,
+            TableKind::Table(TableOrganization::Keyed) => ShapeKind::Keyed,
+            TableKind::Table(TableOrganization::History { .. }) => ShapeKind::History,
+            TableKind::Table(TableOrganization::Heap) => ShapeKind::Heap,
             TableKind::Stream { .. } => ShapeKind::Stream,
             TableKind::View(_) => ShapeKind::View,
         };
@@ -79,7 +79,7 @@ impl Shape {
             .map(|c| matches!(c.column_type, Type::Varchar { .. }))
             .collect();
         let key_is_fixed = key.iter().all(|column| column.width().is_some());
-        let belonging = Belonging::of(table);
+        let belonging = Partitioning::of(table);
         let has_added_columns = table.columns.iter().any(|column| column.added > 0);
         let layout = table.layout.clone();
         Shape { layout, kind, key, key_is_fixed, tail_is_text, belonging, has_added_columns }

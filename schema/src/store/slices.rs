@@ -5,8 +5,8 @@
 //! added since. It can't go on once a row was deleted or has moved. It never knows what is done with rows.
 
 use super::{
-    Frozen, PageVisitor, Store, TablePages,
-    chunks::{Arrangement, ChunkPages, DirectoryNumber},
+    ReadSnapshot, PageVisitor, Store, TablePages,
+    chunks::{LayoutVersion, ChunkPages, DirectoryNumber},
     frozen::Contents,
     history::TimeColumn,
     pages::Pages,
@@ -16,13 +16,13 @@ use crate::catalog::TableId;
 
 /// Where a walk goes on.
 #[derive(Clone, Debug)]
-pub struct SlicePlace {
+pub struct SliceCursor {
     history: TableId,
     /// About so many make a slice.
     rows: u64,
     from: DirectoryNumber,
     /// As it was when the walk began.
-    arrangement: Arrangement,
+    arrangement: LayoutVersion,
 }
 
 /// Some rows of a history as they stood at one moment, in no promised order.
@@ -31,7 +31,7 @@ pub struct HistorySlice {
     pages: ChunkPages,
     time: TimeColumn,
     /// `None`: this is the last one.
-    pub next: Option<SlicePlace>,
+    pub next: Option<SliceCursor>,
 }
 
 impl HistorySlice {
@@ -41,24 +41,24 @@ impl HistorySlice {
     }
 }
 
-impl Frozen {
+impl ReadSnapshot {
     /// Begins a walk at the moment of this view, in slices of about so many rows. `None`: the table is no
     /// history, or has no more rows than that.
-    pub fn first_slice(&self, table: TableId, rows: u64) -> Option<SlicePlace> {
+    pub fn first_slice(&self, table: TableId, rows: u64) -> Option<SliceCursor> {
         let Contents::History(history) = &self.tables[usize::from(table)] else { return None };
         let (from, arrangement) = (DirectoryNumber::default(), history.pages.arrangement.clone());
-        (history.count() > rows).then_some(SlicePlace { history: table, rows, from, arrangement })
+        (history.count() > rows).then_some(SliceCursor { history: table, rows, from, arrangement })
     }
 }
 
 impl Store {
     /// The next slice of a walk. `None`: the walk could miss rows or meet them twice, for some were deleted
     /// or have moved since it began; or the table is another one by now.
-    pub fn freeze_slice(&self, place: &SlicePlace) -> Option<HistorySlice> {
+    pub fn freeze_slice(&self, place: &SliceCursor) -> Option<HistorySlice> {
         let Body::History(history) = &self.tables.get(usize::from(place.history))?.body else { return None };
         (history.chunk_pages().arrangement == place.arrangement).then(|| {
             let (pages, next) = history.chunks.freeze_part(place.from, place.rows);
-            let next = next.map(|from| SlicePlace { from, ..place.clone() });
+            let next = next.map(|from| SliceCursor { from, ..place.clone() });
             HistorySlice { pages, time: history.time, next }
         })
     }

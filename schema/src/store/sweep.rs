@@ -11,7 +11,7 @@ const HISTORY_PAGE_WEIGHT: usize = PAGE_BYTES.div_ceil(4096);
 /// Where a walk goes on. Rows that stay where they are are met once a walk; one that is moved meanwhile may
 /// be met again or not, so what must be found is looked for walk after walk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SweepPlace {
+pub struct SweepCursor {
     /// Of a history's chunks.
     class: usize,
     page: u32,
@@ -27,15 +27,15 @@ impl Store {
     pub fn sweep(
         &self,
         table: TableId,
-        from: SweepPlace,
+        from: SweepCursor,
         pages_max: usize,
         visit: &mut dyn FnMut(RowRef<'_>) -> bool,
-    ) -> Option<SweepPlace> {
+    ) -> Option<SweepCursor> {
         match &self.table(table).body {
             Body::Rows(rows) => {
                 for (n, (page, mut rows)) in rows.rows.pages.pages_from(from.page).enumerate() {
                     if n == pages_max || !rows.all(|(_, row)| visit(row)) {
-                        return Some(SweepPlace { class: 0, page });
+                        return Some(SweepCursor { class: 0, page });
                     }
                 }
             }
@@ -44,7 +44,7 @@ impl Store {
                 let pages = history.chunk_pages().pages_from(from.class, from.page);
                 for (n, (class, page, mut rows)) in pages.enumerate() {
                     if n == pages_max || !rows.all(&mut *visit) {
-                        return Some(SweepPlace { class, page });
+                        return Some(SweepCursor { class, page });
                     }
                 }
             }
@@ -82,7 +82,7 @@ mod tests {
 
     /// How often each row was met in one walk.
     fn walk(store: &Store, table: TableId, pages_max: usize) -> BTreeMap<String, u32> {
-        let (mut met, mut place, mut pieces) = (BTreeMap::new(), SweepPlace::default(), 0);
+        let (mut met, mut place, mut pieces) = (BTreeMap::new(), SweepCursor::default(), 0);
         loop {
             let next = store.sweep(table, place, pages_max, &mut |row| {
                 let name = record::decode_row(store.catalog().table(table), row).pop().unwrap();
@@ -121,7 +121,7 @@ mod tests {
             let mut store = filled(3000);
             let def = store.catalog().table(table).clone();
             let id_column = def.column("ID").unwrap();
-            let (mut place, mut walks) = (SweepPlace::default(), 0);
+            let (mut place, mut walks) = (SweepCursor::default(), 0);
             while walks < 3 {
                 let mut found = Vec::new();
                 let next = store.sweep(table, place, 4, &mut |row| {

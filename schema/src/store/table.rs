@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{
     UniqueKey, WriteError,
-    found_rows::FoundRows,
+    found_rows::HashedRows,
     history::{HistoryRows, TimeColumn},
     index::{Index, IndexKey},
     key::KeyColumn,
@@ -16,7 +16,7 @@ use super::{
     view_plan::ViewPlan,
 };
 use crate::{
-    catalog::{Catalog, Organisation, TableDef, TableId, TableKind},
+    catalog::{Catalog, TableOrganization, TableDef, TableId, TableKind},
     row::{RowRef, Slot},
     short_copy,
 };
@@ -41,7 +41,7 @@ pub(crate) struct Table {
 )]
 pub(crate) enum Body {
     /// A keyed table or a heap.
-    Rows(FoundRows),
+    Rows(HashedRows),
     History(HistoryRows),
     Stream(StreamRows),
     /// A view whose rows are in `Store::views`.
@@ -81,11 +81,11 @@ impl Table {
         let definition = catalog.table(id);
         let (width, has_tails) = (definition.layout.fixed_width, definition.layout.tail_columns > 0);
         let body = match &definition.kind {
-            TableKind::Table(Organisation::Keyed) => {
-                Body::Rows(FoundRows::new(width, has_tails, Some(Keying::new(shape.key.clone()))))
+            TableKind::Table(TableOrganization::Keyed) => {
+                Body::Rows(HashedRows::new(width, has_tails, Some(Keying::new(shape.key.clone()))))
             }
-            TableKind::Table(Organisation::Heap) => Body::Rows(FoundRows::new(width, has_tails, None)),
-            TableKind::Table(Organisation::History { key, time }) => {
+            TableKind::Table(TableOrganization::Heap) => Body::Rows(HashedRows::new(width, has_tails, None)),
+            TableKind::Table(TableOrganization::History { key, time }) => {
                 let keying = Keying::new(vec![key_column(definition, *key)]);
                 let KeyColumn { slot: Slot::Fixed { offset }, .. } = key_column(definition, *time) else {
                     unreachable!("a timestamp is in the fixed part")
@@ -108,13 +108,13 @@ impl Table {
 
     /// The rows of a keyed table or a heap.
     #[inline]
-    pub(crate) fn rows(&self) -> &FoundRows {
+    pub(crate) fn rows(&self) -> &HashedRows {
         let Body::Rows(rows) = &self.body else { panic!("the rows of this table have no numbers") };
         rows
     }
 
     #[inline]
-    pub(crate) fn rows_mut(&mut self) -> &mut FoundRows {
+    pub(crate) fn rows_mut(&mut self) -> &mut HashedRows {
         let Body::Rows(rows) = &mut self.body else { panic!("the rows of this table have no numbers") };
         rows
     }

@@ -68,7 +68,7 @@ type LargePage = [Option<Arc<[u8]>>; LARGE_PER_PAGE];
 
 /// Where a tail is, its length unless it is large, and its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct TailLocation {
     class: usize,
     page: u32,
     slot: usize,
@@ -97,12 +97,12 @@ struct Class {
     next_slot: usize,
 }
 
-impl Place {
+impl TailLocation {
     #[inline]
-    fn read(bytes: [u8; TAIL_PLACE_BYTES]) -> Place {
+    fn read(bytes: [u8; TAIL_PLACE_BYTES]) -> TailLocation {
         let bits = u64::from_le_bytes(bytes);
         let len = bits as usize & LARGE_LEN;
-        Place {
+        TailLocation {
             class: class_of(len),
             page: (bits >> (LEN_BITS + SLOT_BITS)) as u32 & (PAGES_MAX - 1),
             slot: (bits >> LEN_BITS) as usize & ((1 << SLOT_BITS) - 1),
@@ -158,7 +158,7 @@ impl Tails {
     /// The tail at that place. Does not look at the tail itself, unless it is large.
     #[inline]
     pub(crate) fn get(&self, place: [u8; TAIL_PLACE_BYTES]) -> &[u8] {
-        let Place { class, page, slot, len, .. } = Place::read(place);
+        let TailLocation { class, page, slot, len, .. } = TailLocation::read(place);
         if class == LARGE {
             return self.large.page(page)[slot].as_deref().expect("the tail is there");
         }
@@ -173,7 +173,7 @@ impl Tails {
         let version = self.version.load(Ordering::Relaxed);
         let versions_since = version.saturating_sub(before.version.load(Ordering::Relaxed));
         // A place tells only the last bits. Those of a tail put there since may be those of one long before.
-        let versions_ago = (version as u16).wrapping_sub(Place::read(place).version);
+        let versions_ago = (version as u16).wrapping_sub(TailLocation::read(place).version);
         u64::from(versions_ago) >= versions_since || self.get(place) == before.get(place)
     }
 
@@ -185,7 +185,7 @@ impl Tails {
 
     /// The tail at that place, to be changed.
     pub(crate) fn get_mut(&mut self, place: [u8; TAIL_PLACE_BYTES]) -> &mut [u8] {
-        let Place { class, page, slot, len, .. } = Place::read(place);
+        let TailLocation { class, page, slot, len, .. } = TailLocation::read(place);
         if class == LARGE {
             return Arc::make_mut(self.large.page_mut(page)[slot].as_mut().expect("the tail is there"));
         }
@@ -202,7 +202,7 @@ impl Tails {
             if let Some((page, slot)) = of.allocate(size) {
                 let at = slot * size;
                 short_copy::overwrite(&mut of.pages.page_mut(page)[at..at + len], tail);
-                return Place { class, page, slot, len, version }.bytes();
+                return TailLocation { class, page, slot, len, version }.bytes();
             }
         }
         self.insert_large(tail)
@@ -220,12 +220,12 @@ impl Tails {
         }
         self.large.page_mut(page)[slot] = Some(Arc::from(tail));
         let version = *self.version.get_mut() as u16;
-        Place { class: LARGE, page, slot, len: LARGE_LEN, version }.bytes()
+        TailLocation { class: LARGE, page, slot, len: LARGE_LEN, version }.bytes()
     }
 
     /// Takes out the tail at that place.
     pub(crate) fn remove(&mut self, place: [u8; TAIL_PLACE_BYTES]) {
-        let Place { class, page, slot, .. } = Place::read(place);
+        let TailLocation { class, page, slot, .. } = TailLocation::read(place);
         if class == LARGE {
             self.large.page_mut(page)[slot] = None;
             self.large_free.push(page * LARGE_PER_PAGE as u32 + slot as u32);
@@ -279,7 +279,7 @@ mod tests {
         let mut tails = Tails::default();
         for len in 0..SIZES[SIZES.len() - 1] + 2 {
             let place = tails.insert(&vec![7; len]);
-            assert_eq!(Place::read(place).class, SIZES.iter().position(|size| len <= *size).unwrap_or(LARGE));
+            assert_eq!(TailLocation::read(place).class, SIZES.iter().position(|size| len <= *size).unwrap_or(LARGE));
             tails.remove(place);
         }
     }
@@ -332,7 +332,7 @@ mod tests {
         class.next_page = PAGES_MAX - 1;
         class.pages.start_at(class.next_page);
         let places = [0, 1, 2, 3, 4].map(|byte| tails.insert(&[byte; 5000]));
-        assert_eq!(places.map(|place| Place::read(place).class == LARGE), [false, false, false, true, true]);
+        assert_eq!(places.map(|place| TailLocation::read(place).class == LARGE), [false, false, false, true, true]);
         assert!((0..).zip(places).all(|(byte, place)| tails.get(place) == [byte; 5000]));
     }
 }

@@ -5,7 +5,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{
     History, Store,
-    index::{EntriesBack, Index},
+    index::{ReverseEntries, Index},
     key,
     local_timeline::{LocalTimeline, with_time},
     totals::Measure,
@@ -117,7 +117,7 @@ struct Reader<'a, 'k> {
 
 enum Position<'a> {
     Row(RowRef<'a>, History<'a>),
-    Entry(&'a Index, &'a [u8], EntriesBack<'a>),
+    Entry(&'a Index, &'a [u8], ReverseEntries<'a>),
 }
 
 impl<'a, 'k> Reader<'a, 'k> {

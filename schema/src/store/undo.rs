@@ -60,7 +60,7 @@ const TRAILER: usize = 8;
 const SLACK_BYTES: usize = 1 << 16;
 
 #[derive(Debug, Default)]
-pub(crate) struct Undo {
+pub(crate) struct UndoLog {
     bytes: Vec<u8>,
     /// Bytes at the front that are forgotten.
     forgotten: usize,
@@ -68,7 +68,7 @@ pub(crate) struct Undo {
     base: u64,
 }
 
-impl Undo {
+impl UndoLog {
     /// The position after the last change.
     pub(crate) fn end(&self) -> u64 {
         self.base + self.bytes.len() as u64
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn inverses_come_back_from_the_end_and_are_forgotten_from_the_front() {
-        let mut undo = Undo::default();
+        let mut undo = UndoLog::default();
         let mut marks = vec![undo.end()];
         for n in 0..20_000u32 {
             undo.push(ALL[n as usize % ALL.len()], n as u16, &[&n.to_le_bytes(), &[7]]);
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "forgotten")]
     fn a_forgotten_change_is_not_undone() {
-        let mut undo = Undo::default();
+        let mut undo = UndoLog::default();
         undo.push(Inverse::Pop, 0, &[]);
         let mark = undo.end();
         undo.push(Inverse::Pop, 0, &[]);

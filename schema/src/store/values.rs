@@ -20,7 +20,7 @@ pub(crate) trait Values {
 
 /// Values that are needed while one group is read.
 #[derive(Debug, Default)]
-pub(crate) struct PassingValues(BTreeMap<Box<[u8]>, u64>);
+pub(crate) struct TransientValues(BTreeMap<Box<[u8]>, u64>);
 
 /// Values on copy-on-write pages: a row's fixed part is the count, its tail the key.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ fn last<'a, V>(keys: &'a BTreeMap<Box<[u8]>, V>, prefix: &[u8]) -> Option<&'a [u
     keys.range::<[u8], _>(below).next_back().map(|(key, _)| key.borrow())
 }
 
-impl Values for PassingValues {
+impl Values for TransientValues {
     fn change(&mut self, key: &[u8], take_back: bool) -> bool {
         assert!(!take_back, "passing values are only added");
         match self.0.get_mut(key) {

@@ -39,22 +39,22 @@ pub(crate) struct View {
 
 /// Why a row can't be counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Uncountable {
+pub(crate) enum ViewUpdateError {
     SumOverflow,
     Expression(ExpressionError),
 }
 
-impl From<Overflow> for Uncountable {
-    fn from(_: Overflow) -> Uncountable {
-        Uncountable::SumOverflow
+impl From<Overflow> for ViewUpdateError {
+    fn from(_: Overflow) -> ViewUpdateError {
+        ViewUpdateError::SumOverflow
     }
 }
 
-impl Uncountable {
+impl ViewUpdateError {
     pub(crate) fn of_view(self, view: TableId) -> WriteError {
         match self {
-            Uncountable::SumOverflow => WriteError::SumOverflow { view },
-            Uncountable::Expression(error) => WriteError::Expression { view, error },
+            ViewUpdateError::SumOverflow => WriteError::SumOverflow { view },
+            ViewUpdateError::Expression(error) => WriteError::Expression { view, error },
         }
     }
 }
@@ -158,13 +158,13 @@ impl View {
     }
 
     /// Counts a row of the source in, or takes it back. After an error nothing has changed.
-    pub(crate) fn change(&mut self, row: RowRef<'_>, take_back: bool) -> Result<(), Uncountable> {
+    pub(crate) fn change(&mut self, row: RowRef<'_>, take_back: bool) -> Result<(), ViewUpdateError> {
         self.change_as(row, take_back, false)
     }
 
     /// Takes a row back and counts another in. After an error nothing has changed. That the view shows
     /// sums in between which overflow does not count.
-    pub(crate) fn replace(&mut self, old: RowRef<'_>, new: RowRef<'_>) -> Result<(), Uncountable> {
+    pub(crate) fn replace(&mut self, old: RowRef<'_>, new: RowRef<'_>) -> Result<(), ViewUpdateError> {
         const BACK: &str = "the state before did not overflow";
         const COUNTED: &str = "overflows are let pass, and the row was counted in before";
         self.change_as(old, true, true).expect(COUNTED);
@@ -179,22 +179,22 @@ impl View {
         }
         self.change_as(new, true, true).expect(COUNTED);
         self.change_as(old, false, false).expect(BACK);
-        Err(Uncountable::SumOverflow)
+        Err(ViewUpdateError::SumOverflow)
     }
 
     /// Counts a row in while the view is computed afresh, when sums of a part of the rows may overflow.
     /// [`View::check_sums`] has to follow.
-    pub(crate) fn recount(&mut self, row: RowRef<'_>) -> Result<(), Uncountable> {
+    pub(crate) fn recount(&mut self, row: RowRef<'_>) -> Result<(), ViewUpdateError> {
         // Overflowing, a sum shows anything; the group's last row shows it right.
         self.change_as(row, false, true)
     }
 
-    fn change_as(&mut self, row: RowRef<'_>, take_back: bool, lax: bool) -> Result<(), Uncountable> {
+    fn change_as(&mut self, row: RowRef<'_>, take_back: bool, lax: bool) -> Result<(), ViewUpdateError> {
         let mut computed = std::mem::take(&mut self.computed);
         let result = match self.plan.admit(row, &mut computed) {
-            Ok(Some(row)) => self.count(row, take_back, lax).map_err(Uncountable::from),
+            Ok(Some(row)) => self.count(row, take_back, lax).map_err(ViewUpdateError::from),
             Ok(None) => Ok(()),
-            Err(error) => Err(Uncountable::Expression(error)),
+            Err(error) => Err(ViewUpdateError::Expression(error)),
         };
         self.computed = computed;
         result

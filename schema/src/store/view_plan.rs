@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     catalog::{
-        Aggregate, Catalog, CompareOp, Comparison, Computed, GroupExpr, Organisation, TableDef, TableId,
+        Aggregate, Catalog, CompareOp, Comparison, Computed, GroupExpr, TableOrganization, TableDef, TableId,
         TableKind, TimeUnit, ViewDef,
     },
     expression::{ExpressionError, RowContext, Semantics, time_window::time_window},
@@ -227,7 +227,7 @@ impl ViewPlan {
     /// key and a window of the time, in this order, and its sums can't overflow.
     pub(crate) fn is_runs_of(catalog: &Catalog, view: &ViewDef) -> bool {
         let source = catalog.table(view.source);
-        let TableKind::Table(Organisation::History { key, time }) = source.kind else { return false };
+        let TableKind::Table(TableOrganization::History { key, time }) = source.kind else { return false };
         let is_time = match view.groups[..] {
             [GroupExpr::Column(group), GroupExpr::Column(column)]
             | [GroupExpr::Column(group), GroupExpr::Truncate { column, .. }]

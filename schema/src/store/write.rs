@@ -7,7 +7,7 @@ use super::{
     shape::ShapeKind,
     table::Body,
     undo::Inverse,
-    view::{Uncountable, View},
+    view::{ViewUpdateError, View},
 };
 use crate::{catalog::TableId, row::RowRef};
 
@@ -299,12 +299,12 @@ impl Store {
     fn each_view(
         &mut self,
         table: TableId,
-        change: impl Fn(&mut View) -> Result<(), Uncountable>,
-        change_back: impl Fn(&mut View) -> Result<(), Uncountable>,
+        change: impl Fn(&mut View) -> Result<(), ViewUpdateError>,
+        change_back: impl Fn(&mut View) -> Result<(), ViewUpdateError>,
     ) -> Result<(), WriteError> {
         let ids = &self.tables[usize::from(table)].views;
         let views = &mut self.views;
-        let mut view = |id: TableId, change: &dyn Fn(&mut View) -> Result<(), Uncountable>| {
+        let mut view = |id: TableId, change: &dyn Fn(&mut View) -> Result<(), ViewUpdateError>| {
             change(views[usize::from(id)].as_mut().expect("the view is stored"))
         };
         for (done, &id) in ids.iter().enumerate() {

@@ -118,7 +118,7 @@ impl fmt::Display for Display {
 /// since 1970. `None` for anything else, for days that don't exist, and for a fraction finer than a
 /// microsecond: VoltDB refuses it, too.
 pub fn parse_timestamp(text: &str) -> Option<i64> {
-    WrittenMoment::parse(text).filter(|moment| moment.is_plain).map(WrittenMoment::utc_us)
+    ParsedTimestamp::parse(text).filter(|moment| moment.is_plain).map(ParsedTimestamp::utc_us)
 }
 
 /// Parses like [`parse_timestamp`], but also accepts the negative and long years that [`Display`] prints.
@@ -151,12 +151,12 @@ pub fn parse_any_year(text: &str) -> Option<i64> {
 /// [`parse_timestamp`] takes, it may have an offset from UTC, no seconds, and a finer fraction, which is cut
 /// off.
 pub fn parse_moment(text: &str) -> Option<i64> {
-    WrittenMoment::parse(text).map(WrittenMoment::utc_us)
+    ParsedTimestamp::parse(text).map(ParsedTimestamp::utc_us)
 }
 
 /// What a text says of a moment.
 #[derive(Clone, Copy, Debug)]
-pub struct WrittenMoment {
+pub struct ParsedTimestamp {
     /// What the clock showed, as microseconds since it showed 1970.
     local_us: i64,
     /// How far that clock is ahead of UTC, if the text says so.
@@ -165,8 +165,8 @@ pub struct WrittenMoment {
     is_plain: bool,
 }
 
-impl WrittenMoment {
-    pub fn parse(text: &str) -> Option<WrittenMoment> {
+impl ParsedTimestamp {
+    pub fn parse(text: &str) -> Option<ParsedTimestamp> {
         let (date, rest) = text.as_bytes().split_at_checked(10)?;
         if date[4] != b'-' || date[7] != b'-' {
             return None;
@@ -182,7 +182,7 @@ impl WrittenMoment {
         let midnight = date.to_days() * MICROS_PER_DAY;
         if let [] | b"Z" = rest {
             let offset_us = (!rest.is_empty()).then_some(0);
-            return Some(WrittenMoment { local_us: midnight, offset_us, is_plain: true });
+            return Some(ParsedTimestamp { local_us: midnight, offset_us, is_plain: true });
         }
         let (time, rest) = rest.split_at_checked(6)?;
         if !matches!(time[0], b' ' | b'T') {
@@ -206,7 +206,7 @@ impl WrittenMoment {
             _ => return None,
         };
         let is_plain = is_exact && matches!(zone, [] | b"Z");
-        Some(WrittenMoment { local_us: midnight + minute_us + second_us, offset_us, is_plain })
+        Some(ParsedTimestamp { local_us: midnight + minute_us + second_us, offset_us, is_plain })
     }
 
     /// Whether it is the same moment at every place.

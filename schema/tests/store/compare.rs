@@ -7,7 +7,7 @@ use tollgate_schema::{
     catalog::{TableId, TableKind},
     record,
     row::{RowBuf, RowRef},
-    store::{Frozen, RowCow, Store},
+    store::{ReadSnapshot, RowCow, Store},
 };
 
 use crate::model::{Model, Rows, columns, key};
@@ -49,7 +49,7 @@ fn check_scan<'a>(model: &Model, table: TableId, rows: impl Iterator<Item = RowC
     }
 }
 
-pub(crate) fn check_frozen(model: &Model, frozen: &Frozen) {
+pub(crate) fn check_frozen(model: &Model, frozen: &ReadSnapshot) {
     for table in 0..model.catalog.tables.len() as TableId {
         check_scan(model, table, frozen.scan(table));
         if model.def(table).is_stream() {

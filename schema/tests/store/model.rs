@@ -4,7 +4,7 @@ use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
 
 use tollgate_schema::{
     catalog::{
-        Aggregate, Catalog, CompareOp, Comparison, GroupExpr, Organisation, TableDef, TableId, TableKind,
+        Aggregate, Catalog, CompareOp, Comparison, GroupExpr, TableOrganization, TableDef, TableId, TableKind,
         ViewDef,
     },
     expression::{
@@ -120,7 +120,7 @@ impl Model {
     /// A history's key and time columns.
     pub(crate) fn history(&self, table: TableId) -> Option<(usize, usize)> {
         match self.def(table).kind {
-            TableKind::Table(Organisation::History { key, time }) => Some((key, time)),
+            TableKind::Table(TableOrganization::History { key, time }) => Some((key, time)),
             _ => None,
         }
     }

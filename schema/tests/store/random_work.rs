@@ -6,7 +6,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind},
     row::{RowBuf, Slot},
-    store::{Frozen, Mark, Store},
+    store::{ReadSnapshot, Savepoint, Store},
 };
 
 use crate::{
@@ -23,13 +23,13 @@ pub(crate) struct Work {
     follower: Store,
     /// Blocks not committed yet: the state before, and what they changed.
     blocks: VecDeque<Block>,
-    frozen: Vec<(Frozen, Model, u64)>,
+    frozen: Vec<(ReadSnapshot, Model, u64)>,
     refusals: u32,
 }
 
 struct Block {
-    before: (Mark, Model),
-    after: Mark,
+    before: (Savepoint, Model),
+    after: Savepoint,
     effects: Vec<u8>,
     digest: u64,
 }
@@ -240,7 +240,7 @@ impl Work {
     }
 }
 
-fn reload(catalog: &Arc<Catalog>, frozen: &Frozen) -> Store {
+fn reload(catalog: &Arc<Catalog>, frozen: &ReadSnapshot) -> Store {
     let mut sections = Vec::new();
     let result: Result<(), ()> = frozen.write(&mut |kind, bytes| {
         sections.push((kind, bytes.to_vec()));

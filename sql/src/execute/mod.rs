@@ -15,7 +15,7 @@ mod summary;
 mod window;
 
 pub(crate) use evaluate::constant;
-pub use partitions::{Freezer, Partitions};
+pub use partitions::{SnapshotSource, Partitions};
 
 use crate::{
     Datum, Usage,
@@ -78,7 +78,7 @@ pub(crate) struct Context<'a> {
     pub(crate) slots: Vec<Datum>,
     caches: Vec<Cache>,
     partitions: Partitions<'a>,
-    turn: partitions::Turn,
+    turn: partitions::PartitionCursor,
     ring: Option<&'a Ring>,
     now_us: i64,
     pub(crate) budget: Budget<'a>,
@@ -120,7 +120,7 @@ impl<'a> Context<'a> {
             slots,
             caches: (0..frame.caches).map(|_| Cache::Empty).collect(),
             partitions,
-            turn: partitions::Turn::default(),
+            turn: partitions::PartitionCursor::default(),
             ring: environment.ring,
             now_us: environment.now_us,
             budget: Budget::new(environment.memory_bytes, environment.watch),

@@ -12,7 +12,7 @@ use std::{
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
-    store::{Frozen, HistorySlice, SlicePlace, Store},
+    store::{ReadSnapshot, HistorySlice, SliceCursor, Store},
 };
 
 /// The partitions that a statement sees: one of them, or all in the order of their numbers.
@@ -21,15 +21,15 @@ pub enum Partitions<'a> {
     /// Inside a transaction, with indexes.
     Stores(&'a [&'a mut Store]),
     /// Outside of any, without.
-    Frozen(&'a [&'a Frozen]),
+    Frozen(&'a [&'a ReadSnapshot]),
     /// The same, but each is frozen when its turn comes and let go after it, and a long history slice by
     /// slice, so that calls copy few pages. Only for a query that
     /// [is partitionwise](crate::Query::is_partitionwise).
-    InTurn(&'a dyn Freezer),
+    InTurn(&'a dyn SnapshotSource),
 }
 
 /// Gives views of all partitions, each of a moment of its own.
-pub trait Freezer {
+pub trait SnapshotSource {
     /// The one that the query was planned for. Its tables are the same in each view.
     fn catalog(&self) -> &Catalog;
 
@@ -37,14 +37,14 @@ pub trait Freezer {
 
     /// # Errors
     /// Whatever ends the query: the partition does not answer, or has other tables by now.
-    fn freeze(&self, partition: usize) -> Result<Frozen>;
+    fn freeze(&self, partition: usize) -> Result<ReadSnapshot>;
 
     /// A history with more rows in a partition is frozen in slices of about so many.
     fn slice_rows(&self) -> u64;
 
     /// # Errors
     /// Whatever ends the query: the partition does not answer, or the walk can't go on.
-    fn freeze_slice(&self, partition: usize, place: SlicePlace) -> Result<HistorySlice>;
+    fn freeze_slice(&self, partition: usize, place: SliceCursor) -> Result<HistorySlice>;
 }
 
 impl<'a> Partitions<'a> {
@@ -77,13 +77,13 @@ fn tables(node: &Node, is_replicated: bool) -> BTreeSet<TableId> {
 
 /// Where a query is that takes one partition after the other.
 #[derive(Default)]
-pub(super) struct Turn {
+pub(super) struct PartitionCursor {
     pub(super) partition: Option<usize>,
     /// With [`Partitions::InTurn`]: the view of that partition, and one of replicated tables for all turns.
-    pub(super) view: Option<Rc<Frozen>>,
-    pub(super) replicated: Option<Rc<Frozen>>,
+    pub(super) view: Option<Rc<ReadSnapshot>>,
+    pub(super) replicated: Option<Rc<ReadSnapshot>>,
     /// The histories that the view leaves out, for they are frozen in slices.
-    pub(super) first_slices: BTreeMap<TableId, SlicePlace>,
+    pub(super) first_slices: BTreeMap<TableId, SliceCursor>,
 }
 
 impl Context<'_> {

@@ -2,7 +2,7 @@
 //! executor only it, `columns` and `summary` know how rows are kept. It never knows what becomes of them.
 
 use super::{
-    Context, Flow, Freezer, Partitions, Reservation, columns::keep_within, pass, row_set::RowSet,
+    Context, Flow, SnapshotSource, Partitions, Reservation, columns::keep_within, pass, row_set::RowSet,
     summary::Classes,
 };
 use crate::{
@@ -15,11 +15,11 @@ use crate::{
 };
 use std::ops::{Bound, Range};
 use tollgate_schema::{
-    catalog::{Aggregate, Organisation, TableKind},
+    catalog::{Aggregate, TableOrganization, TableKind},
     mask::Mask,
     ring::Ring,
     row::{self, RowRef},
-    store::{RowCow, RowId, SlicePlace, Store, key},
+    store::{RowCow, RowId, SliceCursor, Store, key},
     types::Type,
     value::{ArithmeticOp, Decimal, NULL_DECIMAL, NULL_FLOAT},
 };
@@ -317,7 +317,7 @@ impl Scan {
             Partitions::Frozen(views) => views[partition],
             Partitions::InTurn(freezer) => match context.turn.first_slices.get(&self.table).cloned() {
                 Some(first) => {
-                    let slices = |take: PageTaker<'_>| show_slices(freezer, partition, first, take);
+                    let slices = |take: PageConsumer<'_>| show_slices(freezer, partition, first, take);
                     return self.walk_pages(slices, context, &mut visit);
                 }
                 None => in_turn.as_deref().expect("the query is partitionwise"),
@@ -333,7 +333,7 @@ impl Scan {
     /// `show_pages` shows one page after the other.
     fn walk_pages(
         &self,
-        show_pages: impl FnOnce(PageTaker<'_>) -> Walk,
+        show_pages: impl FnOnce(PageConsumer<'_>) -> ScanResult,
         context: &mut Context<'_>,
         mut visit: impl FnMut(&mut Context<'_>, RowRef<'_>) -> Result<Flow>,
     ) -> Result<Flow> {
@@ -445,7 +445,7 @@ impl Scan {
                 }
                 Box::new(store.index_range(self.table, index, lower, upper).map(RowCow::Stored))
             }
-            (_, TableKind::Table(Organisation::History { time, .. })) => {
+            (_, TableKind::Table(TableOrganization::History { time, .. })) => {
                 let (time, from) = (self.columns[*time], from.map_or(Datum::Null, |(value, _)| value));
                 let rows = store
                     .history_bytes(self.table, key)
@@ -508,13 +508,13 @@ impl Scan {
 }
 
 /// An error is why a walk has ended before its last page.
-type Walk = std::result::Result<(), Result<Flow>>;
+type ScanResult = std::result::Result<(), Result<Flow>>;
 
 /// Takes the rows of a page, and keeps none.
-type PageTaker<'t> = &'t mut dyn FnMut(&mut Vec<RowRef<'_>>) -> Walk;
+type PageConsumer<'t> = &'t mut dyn FnMut(&mut Vec<RowRef<'_>>) -> ScanResult;
 
 /// Shows the pages of one slice after the other, and lets each go before the next is frozen.
-fn show_slices(freezer: &dyn Freezer, partition: usize, first: SlicePlace, take: PageTaker<'_>) -> Walk {
+fn show_slices(freezer: &dyn SnapshotSource, partition: usize, first: SliceCursor, take: PageConsumer<'_>) -> ScanResult {
     let mut next = Some(first);
     while let Some(place) = next {
         let slice = freezer.freeze_slice(partition, place).map_err(Err)?;

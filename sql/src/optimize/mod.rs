@@ -12,7 +12,7 @@ use crate::{
     plan::{Access, JoinKind, Load, Node, Path, Placement, Scan},
 };
 use std::{borrow::Cow, ops::RangeInclusive};
-use tollgate_schema::catalog::{Catalog, CompareOp, Organisation, TableDef, TableKind};
+use tollgate_schema::catalog::{Catalog, CompareOp, TableOrganization, TableDef, TableKind};
 
 pub(crate) struct Optimizer<'a> {
     pub(crate) catalog: &'a Catalog,
@@ -196,7 +196,7 @@ impl Optimizer<'_> {
             smallness = smallness.min(match (&scan.placement, &self.catalog.table(scan.table).kind) {
                 (Placement::Replicated, _) => 3,
                 (_, TableKind::View(_)) => 2,
-                (_, TableKind::Table(Organisation::Keyed)) => 1,
+                (_, TableKind::Table(TableOrganization::Keyed)) => 1,
                 _ => 0,
             });
         });
@@ -364,7 +364,7 @@ fn paths(table: &TableDef) -> Vec<(Path, Vec<usize>)> {
         Vec::from_iter(table.primary_key.iter().map(|key| (Path::PrimaryKey, key.columns.clone())));
     let history = match &table.kind {
         TableKind::View(view) => return vec![(Path::Group, (0..view.groups.len()).collect())],
-        TableKind::Table(Organisation::History { key, time }) => vec![*key, *time],
+        TableKind::Table(TableOrganization::History { key, time }) => vec![*key, *time],
         _ => Vec::new(),
     };
     let indexes =

@@ -336,7 +336,7 @@ impl<'a> Planner<'a> {
         };
         // A view gives the same to every client, but for the case of its names.
         let setting =
-            super::Setting { conventions: super::Conventions::VoltDb, extension: None, ..*self.setting };
+            super::PlanContext { conventions: super::Conventions::VoltDb, extension: None, ..*self.setting };
         let mut planner = Planner::new(&setting, std::mem::take(&mut self.state));
         let relation = script.with_stack(|| planner.query(query));
         self.state = planner.state;

@@ -35,7 +35,7 @@ const STACK_BYTES: usize = 1 << 20;
 
 /// What a text is planned for.
 #[derive(Clone, Copy)]
-pub struct Setting<'a> {
+pub struct PlanContext<'a> {
     pub catalog: &'a Catalog,
     /// Whether it will run on stores. A plan without indexes runs on frozen views, too.
     pub has_indexes: bool,
@@ -49,11 +49,11 @@ pub struct Setting<'a> {
     pub values: Option<&'a [Datum]>,
 }
 
-impl<'a> Setting<'a> {
+impl<'a> PlanContext<'a> {
     /// For stores, with VoltDB's conventions and open parameters.
-    pub fn new(catalog: &'a Catalog) -> Setting<'a> {
+    pub fn new(catalog: &'a Catalog) -> PlanContext<'a> {
         let conventions = Conventions::VoltDb;
-        Setting {
+        PlanContext {
             catalog,
             has_indexes: true,
             masks_personal: false,
@@ -100,7 +100,7 @@ pub struct Parameter {
 }
 
 /// Plans each statement of a script.
-pub fn plan(script: &Script, setting: &Setting<'_>) -> Result<Plans> {
+pub fn plan(script: &Script, setting: &PlanContext<'_>) -> Result<Plans> {
     if let Some(values) = setting.values.filter(|values| values.len() != script.parameters) {
         let (wanted, given) = (script.parameters, values.len());
         return Err(SqlError::syntax(format!(
@@ -129,7 +129,7 @@ pub fn plan(script: &Script, setting: &Setting<'_>) -> Result<Plans> {
 }
 
 /// The columns of a view that is not stored. An error says why its query can't run over this catalogue.
-pub fn describe_view(view: &QueryView, setting: &Setting<'_>, budget: &PlanBudget) -> Result<Vec<Column>> {
+pub fn describe_view(view: &QueryView, setting: &PlanContext<'_>, budget: &PlanBudget) -> Result<Vec<Column>> {
     let state = State { budget: budget.clone(), ..State::default() };
     Ok(Planner::new(setting, state).query_view(view)?.fields.iter().map(Field::column).collect())
 }
@@ -144,7 +144,7 @@ fn settled(sql_type: SqlType) -> SqlType {
 }
 
 struct Planner<'a> {
-    setting: &'a Setting<'a>,
+    setting: &'a PlanContext<'a>,
     state: State,
     /// What names mean, from the outermost query to the present one.
     scopes: Vec<Scope<'a>>,
@@ -245,7 +245,7 @@ fn type_error(message: String) -> SqlError {
 }
 
 impl<'a> Planner<'a> {
-    fn new(setting: &'a Setting<'a>, state: State) -> Planner<'a> {
+    fn new(setting: &'a PlanContext<'a>, state: State) -> Planner<'a> {
         Planner { setting, state, scopes: Vec::new(), named_queries: Vec::new(), wanted: Vec::new() }
     }
 
@@ -289,7 +289,7 @@ impl<'a> Planner<'a> {
     }
 
     fn optimizer(&mut self) -> Optimizer<'_> {
-        let (Setting { catalog, has_indexes, .. }, State { parameters, frame, .. }) =
+        let (PlanContext { catalog, has_indexes, .. }, State { parameters, frame, .. }) =
             (*self.setting, &mut self.state);
         Optimizer { catalog, has_indexes, parameters: parameters.len(), caches: &mut frame.caches }
     }

@@ -25,19 +25,19 @@ pub(super) struct NamedQuery<'a> {
 }
 
 /// ORDER BY, OFFSET and LIMIT.
-pub(super) struct Ending<'a> {
+pub(super) struct OrderAndLimit<'a> {
     pub(super) order: &'a [ast::OrderByExpr],
     offset: Expr,
     pub(super) limit: Expr,
 }
 
-impl Default for Ending<'_> {
+impl Default for OrderAndLimit<'_> {
     fn default() -> Self {
-        Ending { order: &[], offset: Expr::NULL, limit: Expr::NULL }
+        OrderAndLimit { order: &[], offset: Expr::NULL, limit: Expr::NULL }
     }
 }
 
-impl Ending<'_> {
+impl OrderAndLimit<'_> {
     pub(super) fn sort(self, node: Node, keys: Vec<SortKey>) -> Node {
         if keys.is_empty() && self.offset == Expr::NULL && self.limit == Expr::NULL {
             return node;
@@ -82,7 +82,7 @@ impl<'a> Planner<'a> {
         relation
     }
 
-    fn ending(&mut self, query: &'a ast::Query) -> Result<Ending<'a>> {
+    fn ending(&mut self, query: &'a ast::Query) -> Result<OrderAndLimit<'a>> {
         let has_foreign_clause =
             !query.locks.is_empty() || query.for_clause.is_some() || query.settings.is_some();
         if has_foreign_clause || query.format_clause.is_some() || !query.pipe_operators.is_empty() {
@@ -109,7 +109,7 @@ impl<'a> Planner<'a> {
             Some(fetch) => self.count(fetch.quantity.as_ref())?,
             None => self.count(limit)?,
         };
-        Ok(Ending { order, offset: self.count(offset)?, limit })
+        Ok(OrderAndLimit { order, offset: self.count(offset)?, limit })
     }
 
     /// A number of rows; NULL if none is written.
@@ -124,7 +124,7 @@ impl<'a> Planner<'a> {
         self.convert(typed, SqlType::BigInt)
     }
 
-    fn sorted(&mut self, Relation { node, fields }: Relation, ending: Ending<'a>) -> Result<Relation> {
+    fn sorted(&mut self, Relation { node, fields }: Relation, ending: OrderAndLimit<'a>) -> Result<Relation> {
         let keys = self.within(fields.clone(), |planner| {
             planner.scope().aliases =
                 fields.iter().map(|field| (field.name.clone(), field.typed())).collect();
@@ -139,7 +139,7 @@ impl<'a> Planner<'a> {
     fn body(&mut self, body: &'a SetExpr) -> Result<Relation> {
         self.count_relation()?;
         self.deeper(2, |planner| match body {
-            SetExpr::Select(select) => planner.select(select, Ending::default()),
+            SetExpr::Select(select) => planner.select(select, OrderAndLimit::default()),
             SetExpr::Query(query) => planner.query(query),
             SetExpr::Values(values) => planner.values(&values.rows),
             SetExpr::SetOperation { op, set_quantifier, left, right } => {

@@ -2,7 +2,7 @@
 //! knows what stands around it.
 
 use super::{
-    Field, Planner, Relation, Scope, Typed, expression::start_of, query::Ending, size_of_expr, split_name,
+    Field, Planner, Relation, Scope, Typed, expression::start_of, query::OrderAndLimit, size_of_expr, split_name,
 };
 use crate::{
     ErrorKind, PlanBudget, SqlError, SqlType,
@@ -23,7 +23,7 @@ struct Clauses {
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn select(&mut self, select: &'a ast::Select, mut ending: Ending<'a>) -> Result<Relation> {
+    pub(super) fn select(&mut self, select: &'a ast::Select, mut ending: OrderAndLimit<'a>) -> Result<Relation> {
         let wanted = std::mem::take(&mut self.wanted);
         refuse_foreign_clauses(select)?;
         match select.top.as_ref().and_then(|top| top.quantity.as_ref()) {
@@ -202,7 +202,7 @@ impl<'a> Planner<'a> {
         mut node: Node,
         mut clauses: Clauses,
         is_distinct: bool,
-        ending: Ending<'a>,
+        ending: OrderAndLimit<'a>,
     ) -> Result<Relation> {
         let functions = self.scope().table_functions.take().unwrap_or_default();
         self.count_joins(functions.len())?;
@@ -240,7 +240,7 @@ impl<'a> Planner<'a> {
                 Node::Distinct { input: Box::new(node), keys: slots.into_iter().map(Expr::Slot).collect() };
         }
         if let Some(keys) = distinct {
-            let sorted = Ending::default().sort(node, std::mem::take(&mut order));
+            let sorted = OrderAndLimit::default().sort(node, std::mem::take(&mut order));
             node = Node::Distinct { input: Box::new(sorted), keys };
         }
         Ok(Relation { node: ending.sort(node, order), fields })

@@ -1,7 +1,7 @@
 //! No text, however long, deep or wild, does harm. Tests have the stack that the server's threads have.
 
 use super::Database;
-use crate::{Datum, ErrorKind, PlanBudget, Script, Setting, SqlError, plan};
+use crate::{Datum, ErrorKind, PlanBudget, Script, PlanContext, SqlError, plan};
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::{cell::Cell, rc::Rc};
 use tollgate_schema::catalog::Catalog;
@@ -74,7 +74,7 @@ fn planned(text: &str, catalog: &Catalog) -> (Result<(), SqlError>, usize) {
         Ok(())
     });
     let plans =
-        Script::parse(text, &budget).and_then(|script| plan(&script.unwrap(), &Setting::new(catalog)));
+        Script::parse(text, &budget).and_then(|script| plan(&script.unwrap(), &PlanContext::new(catalog)));
     (plans.map(drop), rows.get())
 }
 

@@ -17,7 +17,7 @@ use tollgate_schema::{
     catalog::Catalog,
     ddl,
     ring::Ring,
-    store::{Frozen, HistorySlice, Scope, SlicePlace, Store},
+    store::{ReadSnapshot, HistorySlice, Scope, SliceCursor, Store},
 };
 
 /// 2024-05-06 07:08:09.
@@ -51,8 +51,8 @@ impl Database {
         let script = Script::parse(text, &Default::default())?.ok_or_else(|| SqlError::value("DDL"))?;
         let catalog = self.catalog.clone();
         let (conventions, masks_personal) = (self.conventions, self.masks_personal);
-        let setting = Setting { conventions, masks_personal, values: Some(values), ..Setting::new(&catalog) };
-        let without_indexes = plan(&script, &Setting { has_indexes: false, ..setting })?.statements;
+        let setting = PlanContext { conventions, masks_personal, values: Some(values), ..PlanContext::new(&catalog) };
+        let without_indexes = plan(&script, &PlanContext { has_indexes: false, ..setting })?.statements;
         let mut lines = Vec::new();
         for pair in plan(&script, &setting)?.statements.into_iter().zip(without_indexes) {
             match pair {
@@ -77,14 +77,14 @@ impl Database {
     /// Sees only the partitions that the query says it needs.
     fn ask(&mut self, query: &Query, is_frozen: bool) -> Result<ResultSet, SqlError> {
         let needed = match query.reach(&self.ring) {
-            Reach::None => 0..0,
-            Reach::Any => self.stores.len() - 1..self.stores.len(),
-            Reach::One(partition) => partition.into()..usize::from(partition) + 1,
-            Reach::All => 0..self.stores.len(),
+            PartitionScope::None => 0..0,
+            PartitionScope::Any => self.stores.len() - 1..self.stores.len(),
+            PartitionScope::One(partition) => partition.into()..usize::from(partition) + 1,
+            PartitionScope::All => 0..self.stores.len(),
         };
         let stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
-        let views: Vec<Frozen> = stores.iter().map(|store| store.freeze()).collect();
-        let views: Vec<&Frozen> = views.iter().collect();
+        let views: Vec<ReadSnapshot> = stores.iter().map(|store| store.freeze()).collect();
+        let views: Vec<&ReadSnapshot> = views.iter().collect();
         let partitions = if is_frozen { Partitions::Frozen(&views) } else { Partitions::Stores(&stores) };
         let ask =
             |partitions| query.answer(partitions, &mut environment(&self.ring, &mut impatience()), 1_000);
@@ -115,7 +115,7 @@ impl Database {
     }
 }
 
-impl Freezer for Vec<&mut Store> {
+impl SnapshotSource for Vec<&mut Store> {
     fn catalog(&self) -> &Catalog {
         self[0].catalog()
     }
@@ -124,7 +124,7 @@ impl Freezer for Vec<&mut Store> {
         self.len()
     }
 
-    fn freeze(&self, partition: usize) -> Result<Frozen, SqlError> {
+    fn freeze(&self, partition: usize) -> Result<ReadSnapshot, SqlError> {
         Ok(self[partition].freeze())
     }
 
@@ -132,7 +132,7 @@ impl Freezer for Vec<&mut Store> {
         1
     }
 
-    fn freeze_slice(&self, partition: usize, place: SlicePlace) -> Result<HistorySlice, SqlError> {
+    fn freeze_slice(&self, partition: usize, place: SliceCursor) -> Result<HistorySlice, SqlError> {
         Ok(self[partition].freeze_slice(&place).expect("nothing changes"))
     }
 }
@@ -202,7 +202,7 @@ fn answered(script: &str) -> String {
 fn literals(text: &str) -> Vec<Datum> {
     let (script, catalog) =
         (Script::parse(&format!("SELECT {text}"), &Default::default()).unwrap().unwrap(), Catalog::default());
-    let Statement::Query(query) = plan(&script, &Setting::new(&catalog)).unwrap().statements.remove(0) else {
+    let Statement::Query(query) = plan(&script, &PlanContext::new(&catalog)).unwrap().statements.remove(0) else {
         panic!("{text}")
     };
     query
@@ -228,7 +228,7 @@ fn open_parameters_take_their_types_and_names_from_where_they_stand() {
         ddl::parse("CREATE TABLE t (id INTEGER, at TIMESTAMP, name VARCHAR(5), worth DECIMAL)").unwrap();
     let check = |text: &str, expected: &str| {
         let parameters =
-            plan(&Script::parse(text, &Default::default()).unwrap().unwrap(), &Setting::new(&catalog))
+            plan(&Script::parse(text, &Default::default()).unwrap().unwrap(), &PlanContext::new(&catalog))
                 .unwrap()
                 .parameters;
         let shown = |parameter: &Parameter| {
@@ -255,7 +255,7 @@ fn walks_go_partition_by_partition_and_make_subtotals_where_they_can() {
     let catalog = ddl::parse(script.split_once("-- end of schema").unwrap().0).unwrap();
     let ways = |text: &str| {
         let script = Script::parse(&format!("EXPLAIN {text}"), &Default::default()).unwrap().unwrap();
-        let mut plans = plan(&script, &Setting { has_indexes: false, ..Setting::new(&catalog) }).unwrap();
+        let mut plans = plan(&script, &PlanContext { has_indexes: false, ..PlanContext::new(&catalog) }).unwrap();
         let Statement::Query(query) = plans.statements.remove(0) else { panic!("{text}") };
         let mut lines = query.explanation().unwrap().rows.iter();
         (query.is_partitionwise(), lines.any(|line| line[0].as_str().ends_with("with subtotals")))

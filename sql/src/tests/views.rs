@@ -2,7 +2,7 @@
 //! both.
 
 use super::Database;
-use crate::{Script, Setting, Statement, plan};
+use crate::{Script, PlanContext, Statement, plan};
 use tollgate_schema::{dynamic, value::Value};
 
 /// A column type and its edge values, separated by `|`. NULL is added to them.
@@ -54,7 +54,7 @@ fn results(schema: &str, text: &str, rows: &[Vec<Value>]) -> Vec<Option<String>>
     let mut database = Database::new(schema, 1);
     assert!(database.catalog.query_views.is_empty(), "the view is not materialized: {schema}");
     let mut plans = Script::parse(text, &Default::default())
-        .and_then(|script| plan(&script.unwrap(), &Setting::new(&database.catalog)))
+        .and_then(|script| plan(&script.unwrap(), &PlanContext::new(&database.catalog)))
         .unwrap_or_else(|error| panic!("{text}: {error}"));
     let Statement::Query(query) = plans.statements.remove(0) else { panic!("{text}") };
     let result = |row: &Vec<Value>| {

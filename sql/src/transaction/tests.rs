@@ -2,7 +2,7 @@
 //! look for rows and the transaction others change rows, too.
 
 use super::Transaction;
-use crate::{Environment, Script, Setting, Statement, limits::CHANGED_ROWS_MAX, plan, tests::environment};
+use crate::{Environment, Script, PlanContext, Statement, limits::CHANGED_ROWS_MAX, plan, tests::environment};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::{
@@ -56,7 +56,7 @@ fn each(changes: impl Fn(&Row) -> bool + 'static, new: impl Fn(&Row) -> Option<R
 
 fn transaction(text: &str, catalog: &Catalog, ring: &Ring) -> Transaction {
     let script = Script::parse(text, &Default::default()).expect(text).expect("it is no DDL");
-    let statements = plan(&script, &Setting::new(catalog)).expect(text).statements.into_iter();
+    let statements = plan(&script, &PlanContext::new(catalog)).expect(text).statements.into_iter();
     let writes = statements
         .map(|statement| if let Statement::Write(write) = statement { write } else { panic!("{text}") });
     Transaction::new(writes.collect(), catalog, ring)

@@ -22,7 +22,7 @@ impl Target for Memory {
     }
 
     fn get(&self, name: &str) -> Result<Bytes> {
-        self.0.lock().get(name).cloned().ok_or(Missing).with_context(|| name.to_string())
+        self.0.lock().get(name).cloned().ok_or(NotFound).with_context(|| name.to_string())
     }
 
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {

@@ -32,7 +32,7 @@ pub(super) trait Files: Sync {
 }
 
 /// Is told how many bytes were just written, and says whether to go on.
-pub(super) type GoOn<'a> = &'a mut dyn FnMut(u64) -> bool;
+pub(super) type ProgressCallback<'a> = &'a mut dyn FnMut(u64) -> bool;
 
 /// A backup that was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl<'a> Copier<'a> {
 
     /// Copies what the log has grown by, and what else a backup needs, and lists it. `None`: it was told to
     /// stop.
-    pub(super) fn back_up(&mut self, files: &dyn Files, go_on: GoOn<'_>) -> Result<Option<Outcome>> {
+    pub(super) fn back_up(&mut self, files: &dyn Files, go_on: ProgressCallback<'_>) -> Result<Option<Outcome>> {
         let offer = files.offer();
         self.forget_what_is_gone(offer);
         let mut backup = Manifest::new(offer, self.keep_s);
@@ -133,7 +133,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies the snapshots that the target lacks; whether it has them all now.
-    pub(super) fn copy_snapshots(&mut self, files: &dyn Files, go_on: GoOn<'_>) -> Result<bool> {
+    pub(super) fn copy_snapshots(&mut self, files: &dyn Files, go_on: ProgressCallback<'_>) -> Result<bool> {
         for snapshot in snapshots(files.offer()) {
             if !self.copy(files, snapshot, go_on)? {
                 return Ok(false);
@@ -173,7 +173,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies what is missing of a file; whether it is whole now.
-    fn copy(&mut self, files: &dyn Files, file: &FileState, go_on: GoOn<'_>) -> Result<bool> {
+    fn copy(&mut self, files: &dyn Files, file: &FileState, go_on: ProgressCallback<'_>) -> Result<bool> {
         let name = &file.name;
         while !self.is_copied(file) {
             let none = || StoredFile { name: name.clone(), mark: 0, pieces: Vec::new() };

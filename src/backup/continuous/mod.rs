@@ -10,14 +10,14 @@ mod pruner;
 mod tests;
 
 use super::{
-    Moment,
+    PointInTime,
     archive::Archive,
     protocol::{Offer, Request},
-    source::{Pace, Source},
+    source::{RateLimiter, Source},
     target::{self, Target},
 };
 use crate::{
-    config::{BackupPlace, Config},
+    config::{BackupDestination, Config},
     node::{replication::Replication, thread::join},
     os::{clock, threads::lower_priority},
 };
@@ -32,7 +32,7 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant},
 };
-use tollgate_cluster::{consensus::Tenure, disk::RealDisk};
+use tollgate_cluster::{consensus::LeaderEpoch, disk::RealDisk};
 
 /// A node that does not lead looks this often whether it does.
 const LEADERSHIP_EVERY: Duration = Duration::from_millis(100);
@@ -86,8 +86,8 @@ impl BackupThread {
     /// missing would else show only when the node has to lead.
     pub(crate) fn check(config: &Config) -> Result<()> {
         match &config.backup.to {
-            Some(place @ BackupPlace::Bucket { .. }) => target::to_write(place, &config.backup.s3).map(drop),
-            Some(BackupPlace::Directory(path)) => target::ensure_apart(path),
+            Some(place @ BackupDestination::Bucket { .. }) => target::to_write(place, &config.backup.s3).map(drop),
+            Some(BackupDestination::Directory(path)) => target::ensure_apart(path),
             None => Ok(()),
         }
         .context("[backup]")
@@ -111,7 +111,7 @@ impl BackupThread {
 
 struct Worker {
     parts: BackupParts,
-    place: BackupPlace,
+    place: BackupDestination,
     /// Its sender goes when the node stops.
     stopped: Receiver<()>,
     /// When the failure that lasts was logged last.
@@ -124,7 +124,7 @@ fn wait(ended: &Receiver<()>, until: Instant) -> bool {
 }
 
 impl BackupParts {
-    fn leads(&self, tenure: Tenure) -> bool {
+    fn leads(&self, tenure: LeaderEpoch) -> bool {
         self.replication.leadership().tenure == Some(tenure)
     }
 
@@ -149,7 +149,7 @@ fn ensure_turn(archive: &Archive<'_>, offer: &Offer, member: u64, patience: Opti
         "another node has backed up to {} at {}. This one begins when that has stopped; if both are to run, give \
          each a place of its own",
         archive.target.describe(),
-        Moment(newest.taken_us)
+        PointInTime(newest.taken_us)
     );
     Ok(())
 }
@@ -172,7 +172,7 @@ impl Worker {
     }
 
     /// Makes backups until the tenure ends or the node stops. An error: it could not begin.
-    fn lead(&mut self, tenure: Tenure) -> Result<()> {
+    fn lead(&mut self, tenure: LeaderEpoch) -> Result<()> {
         let (config, status) = (self.parts.config.clone(), self.parts.status.clone());
         let replication = self.parts.replication.clone();
         {
@@ -213,12 +213,12 @@ impl Worker {
         &mut self,
         copier: &mut Copier<'_>,
         target: &dyn Target,
-        tenure: Tenure,
+        tenure: LeaderEpoch,
         next: Instant,
     ) -> Result<()> {
         let BackupParts { config, status, .. } = &self.parts;
         let source = self.parts.open(&copier.request())?;
-        let mut pace = Pace::new(config.snapshot.bytes_per_second);
+        let mut pace = RateLimiter::new(config.snapshot.bytes_per_second);
         let mut go_on = |bytes| {
             status.lock().written_bytes += bytes;
             pace.spend(bytes);

@@ -9,7 +9,7 @@ pub mod answers;
 mod credentials;
 mod signature;
 
-use super::target::{Missing, Target};
+use super::target::{NotFound, Target};
 use crate::{
     config::S3Config,
     format::url::escape,
@@ -107,7 +107,7 @@ impl Bucket {
             let (reason, may_pass) = match self.client.send_blocking(signed) {
                 Ok(response) if (200..300).contains(&response.status) => return Ok(response),
                 Ok(response) if statuses.contains(&response.status) => return Ok(response),
-                Ok(response) if answers::is_no_such_key(response.status, &response.body) => bail!(Missing),
+                Ok(response) if answers::is_no_such_key(response.status, &response.body) => bail!(NotFound),
                 Ok(response) => {
                     let region = response.headers.get("x-amz-bucket-region").and_then(|v| v.to_str().ok());
                     let reason = answers::refusal(response.status, region, &response.body);

@@ -64,8 +64,8 @@ impl Past {
         begins.chain(changes).collect()
     }
 
-    fn plan(&self, from: usize, until_us: Option<i64>) -> Result<Plan, Refusal> {
-        let head = |&(group, index, state_us): &Change| SnapshotHead {
+    fn plan(&self, from: usize, until_us: Option<i64>) -> Result<Plan, TimelineError> {
+        let head = |&(group, index, state_us): &Change| SnapshotHeader {
             database: DatabaseId::UNKNOWN,
             group,
             meta: SnapshotMeta { index, term: 1, members: Membership::of_voters(&[1]) },
@@ -121,12 +121,12 @@ fn every_moment_that_the_files_have_is_found_and_no_other() {
                     assert!(plan.moment_us <= until_us && plan.earliest_us <= until_us);
                     assert_eq!(*earliest.get_or_insert(plan.earliest_us), plan.earliest_us);
                 }
-                Err(Refusal::TooEarly { earliest_us }) => {
+                Err(TimelineError::TooEarly { earliest_us }) => {
                     refused += 1;
                     assert!(until_us < earliest_us && bases.contains(&None), "seed {seed}, until {until_us}");
                     assert_eq!(*earliest.get_or_insert(earliest_us), earliest_us);
                 }
-                Err(Refusal::NoSnapshot(group)) => assert_eq!(bases[group as usize], None),
+                Err(TimelineError::NoSnapshot(group)) => assert_eq!(bases[group as usize], None),
                 Err(other) => panic!("{other}"),
             }
         }

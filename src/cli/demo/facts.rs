@@ -1,6 +1,6 @@
 //! What the server in this process says of itself and of the metro's rules.
 
-use super::{exported::Exported, node_facts::NodeFacts};
+use super::{exported::Exported, node_facts::NodeStats};
 use crate::{
     cli::output::grouped,
     status::{calls::CallStatus, node_status::NodeStatus},
@@ -9,8 +9,8 @@ use serde_json::{Map, Value as Json, json};
 
 /// Read at one moment.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Facts {
-    pub(super) node: NodeFacts,
+pub(super) struct DemoStats {
+    pub(super) node: NodeStats,
     /// How often each rule hit that entries are judged by.
     pub(super) fraud_by_rule: Vec<(String, u64)>,
     pub(super) exported: Option<Exported>,
@@ -22,10 +22,10 @@ fn fraud_by_rule(calls: &CallStatus) -> Vec<(String, u64)> {
     rules.map(|rule| (rule.rule.clone(), rule.hits)).collect()
 }
 
-impl Facts {
-    pub(super) fn of(status: &NodeStatus) -> Facts {
-        Facts {
-            node: NodeFacts::of(status),
+impl DemoStats {
+    pub(super) fn of(status: &NodeStatus) -> DemoStats {
+        DemoStats {
+            node: NodeStats::of(status),
             fraud_by_rule: fraud_by_rule(&status.calls),
             exported: Exported::of(&status.exports),
         }

@@ -25,18 +25,18 @@ use crate::{
     config::{Config, Listen},
     os::{
         clock,
-        stop::{self, Stop},
+        stop::{self, StopSignal},
     },
     server::Node,
     tools::simulate::{
         cards::CARDS,
-        drive::{self, Drive, Rate, riders::COPIED_CARD},
+        drive::{self, DriverContext, Rate, riders::COPIED_CARD},
     },
 };
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use facts::Facts;
-use node_facts::NodeFacts;
+use facts::DemoStats;
+use node_facts::NodeStats;
 use ports::Ports;
 use serde_json::{Value as Json, json};
 use simulate::create_cards;
@@ -138,7 +138,7 @@ impl Demo {
         }
         // The table shows that an export waits.
         start_logging("warn,tollgate::export::facts=error")?;
-        let stop = Stop::on_signals()?;
+        let stop = StopSignal::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
         replaced.iter().for_each(|line| eprintln!("{line}"));
@@ -146,7 +146,7 @@ impl Demo {
         announce(&node, &self.data_dir, is_new);
         let outcome = self.simulate(&node, &stop);
         // Whatever happened, what was acknowledged is kept in order.
-        let facts = Facts::of(&node.status());
+        let facts = DemoStats::of(&node.status());
         eprintln!("stopping the server");
         node.stop();
         let (view, failed) = outcome?;
@@ -173,10 +173,10 @@ impl Demo {
     }
 
     /// What the run came to, and the error that ended it, if one did.
-    fn simulate(&self, node: &Node, stop: &Arc<Stop>) -> Result<(View, Result<()>)> {
+    fn simulate(&self, node: &Node, stop: &Arc<StopSignal>) -> Result<(View, Result<()>)> {
         let server = node.volt_address.into();
         drive::line::create(&server).context("stations and trains")?;
-        let mut drive = Drive { server, stop: stop.clone(), end: None, window: self.window };
+        let mut drive = DriverContext { server, stop: stop.clone(), end: None, window: self.window };
         let created = create_cards(&drive, self.cards);
         if stop.is_stopped() {
             return Ok((View::new(clock::now()), Ok(())));
@@ -201,7 +201,7 @@ impl Demo {
             if told || stop::has_passed(drive.end) {
                 break;
             }
-            view.draw(&Facts::of(&node.status()), reader.read());
+            view.draw(&DemoStats::of(&node.status()), reader.read());
         }
         view.end();
         stop.stop();
@@ -221,6 +221,6 @@ fn announce(node: &Node, data_dir: &Path, is_new: bool) {
         node.kafka_address,
         node.postgres_address,
         data_dir.display(),
-        if is_new { "which is new".to_string() } else { NodeFacts::of(&node.status()).recovery_text() }
+        if is_new { "which is new".to_string() } else { NodeStats::of(&node.status()).recovery_text() }
     );
 }

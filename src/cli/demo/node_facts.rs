@@ -8,7 +8,7 @@ use serde_json::{Map, Value as Json, json};
 
 /// Read at one moment.
 #[derive(Clone, Debug, Default)]
-pub(super) struct NodeFacts {
+pub(super) struct NodeStats {
     pub(super) resident_bytes: u64,
     pub(super) rows: u64,
     pub(super) log_segments: usize,
@@ -20,10 +20,10 @@ pub(super) struct NodeFacts {
     pub(super) recovery_ms: u64,
 }
 
-impl NodeFacts {
-    pub(super) fn of(status: &NodeStatus) -> NodeFacts {
+impl NodeStats {
+    pub(super) fn of(status: &NodeStatus) -> NodeStats {
         let tables = status.storage.partitions.iter().flat_map(|partition| &partition.tables);
-        NodeFacts {
+        NodeStats {
             resident_bytes: status.process.resident_bytes,
             rows: tables.map(|table| table.rows).sum(),
             log_segments: status.log.segments,

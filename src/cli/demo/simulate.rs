@@ -9,10 +9,10 @@ use crate::{
         options::{self, Server},
         output::{grouped, print_json, print_line},
     },
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
     tools::simulate::{
         cards::{CARDS, RECHARGE_EVERY_MS},
-        drive::{self, Drive, Rate, riders::RideTallies},
+        drive::{self, DriverContext, Rate, riders::RideTallies},
         riders::Riders,
         tally::CallTally,
     },
@@ -30,7 +30,7 @@ use std::{process::ExitCode, sync::Arc, time::Instant};
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Simulate {
     #[command(subcommand)]
-    which: Which,
+    which: Command,
 }
 
 const EXAMPLES: &str = "\
@@ -43,7 +43,7 @@ Stations and trains are created first if they are missing. Examples:
   tollgate simulate riders --rate max --json    as fast as the server answers";
 
 #[derive(Subcommand)]
-enum Which {
+enum Command {
     Trains(Trains),
     Cards(Cards),
     Riders(RidersCommand),
@@ -123,8 +123,8 @@ struct CardCount {
 
 impl Simulate {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let stop = Stop::on_signals()?;
-        if let Which::Trains(Trains { kafka, .. }) | Which::Cards(Cards { kafka, .. }) = &self.which
+        let stop = StopSignal::on_signals()?;
+        if let Command::Trains(Trains { kafka, .. }) | Command::Cards(Cards { kafka, .. }) = &self.which
             && kafka.kafka.is_some()
         {
             drive::kafka::credentials()?;
@@ -133,26 +133,26 @@ impl Simulate {
         drive::line::create(&self.which.common().server.server)?;
         let started = clock::now();
         match self.which {
-            Which::Trains(command) => command.run(stop, started),
-            Which::Cards(command) => command.run(stop, started),
-            Which::Riders(command) => command.run(stop, started),
+            Command::Trains(command) => command.run(stop, started),
+            Command::Cards(command) => command.run(stop, started),
+            Command::Riders(command) => command.run(stop, started),
         }
     }
 }
 
-impl Which {
+impl Command {
     fn common(&self) -> &Common {
         match self {
-            Which::Trains(command) => &command.common,
-            Which::Cards(command) => &command.common,
-            Which::Riders(command) => &command.common,
+            Command::Trains(command) => &command.common,
+            Command::Cards(command) => &command.common,
+            Command::Riders(command) => &command.common,
         }
     }
 }
 
 impl Common {
-    fn drive(&self, stop: Arc<Stop>) -> Drive {
-        Drive { server: self.server.server.clone(), stop, end: self.seconds.end(), window: self.window }
+    fn drive(&self, stop: Arc<StopSignal>) -> DriverContext {
+        DriverContext { server: self.server.server.clone(), stop, end: self.seconds.end(), window: self.window }
     }
 
     fn random(&self) -> SmallRng {
@@ -187,7 +187,7 @@ fn exit_code(errors: u64) -> ExitCode {
 }
 
 impl Trains {
-    fn run(self, stop: Arc<Stop>, started: Instant) -> Result<ExitCode> {
+    fn run(self, stop: Arc<StopSignal>, started: Instant) -> Result<ExitCode> {
         let tally = Arc::new(Mutex::new(CallTally::default()));
         let drive = self.common.drive(stop);
         let driven = match &self.kafka.kafka {
@@ -199,7 +199,7 @@ impl Trains {
 }
 
 impl Cards {
-    fn run(self, stop: Arc<Stop>, started: Instant) -> Result<ExitCode> {
+    fn run(self, stop: Arc<StopSignal>, started: Instant) -> Result<ExitCode> {
         let count = self.cards.cards;
         let mut drive = self.common.drive(stop);
         create_cards(&drive, count)?;
@@ -219,7 +219,7 @@ impl Cards {
 }
 
 /// Creates the cards that are missing, behind a progress bar on stderr.
-pub(super) fn create_cards(drive: &Drive, count: i32) -> Result<()> {
+pub(super) fn create_cards(drive: &DriverContext, count: i32) -> Result<()> {
     let style = ProgressStyle::with_template("creating cards {bar:40} {pos}/{len} {per_sec} {eta}");
     let bar = ProgressBar::new(u64::from(count.unsigned_abs()));
     bar.set_style(style.expect("the template is a constant that indicatif takes"));
@@ -231,7 +231,7 @@ pub(super) fn create_cards(drive: &Drive, count: i32) -> Result<()> {
 }
 
 impl RidersCommand {
-    fn run(self, stop: Arc<Stop>, started: Instant) -> Result<ExitCode> {
+    fn run(self, stop: Arc<StopSignal>, started: Instant) -> Result<ExitCode> {
         let cards = self.cards.cards;
         ensure!(
             drive::cards::are_there(&self.common.server.server, cards)?,

@@ -4,7 +4,7 @@ use crate::{
     os::clock,
     tools::simulate::{
         cards::RECHARGE_EVERY_MS,
-        drive::{self, Drive, Rate, riders::RideTallies},
+        drive::{self, DriverContext, Rate, riders::RideTallies},
         riders::Riders,
         tally::CallTally,
     },
@@ -32,7 +32,7 @@ impl Simulators {
     /// Those of the metro: riders call over the Volt port; trains and recharges are records for the Kafka
     /// port at `kafka`.
     pub(super) fn start(
-        drive: &Drive,
+        drive: &DriverContext,
         kafka: &str,
         rate: Rate,
         cards: i32,
@@ -60,8 +60,8 @@ impl Simulators {
     pub(super) fn spawn(
         &mut self,
         name: &'static str,
-        drive: &Drive,
-        work: impl FnOnce(&Drive) -> Result<()> + Send + 'static,
+        drive: &DriverContext,
+        work: impl FnOnce(&DriverContext) -> Result<()> + Send + 'static,
     ) -> Result<()> {
         let drive = drive.clone();
         let thread = std::thread::Builder::new().name(name.to_string()).spawn(move || {

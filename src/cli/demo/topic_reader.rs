@@ -1,7 +1,7 @@
 //! A consumer group that reads a topic over the Kafka port while a demo runs. Never knows: the tables.
 
 use crate::{
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
     tools::simulate::drive::kafka,
 };
 use anyhow::{Context, Result, ensure};
@@ -30,7 +30,7 @@ pub(super) struct TopicRead {
 /// The thread that reads.
 pub(super) struct TopicReader {
     read: Arc<Mutex<TopicRead>>,
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
     /// How many to wait for at the end.
     expected: Arc<Mutex<u64>>,
     thread: JoinHandle<()>,
@@ -69,7 +69,7 @@ impl TopicReader {
         let consumer = Consumer::from_config_and_context(&config, Quiet).with_context(failed)?;
         let begin = ends(&consumer, topic).with_context(failed)?;
         consumer.subscribe(&[topic]).with_context(failed)?;
-        let (read, stop, expected) = (Arc::default(), Arc::new(Stop::default()), Arc::default());
+        let (read, stop, expected) = (Arc::default(), Arc::new(StopSignal::default()), Arc::default());
         let (each, read_by, told) = (Box::new(each), Arc::clone(&read), Arc::clone(&stop));
         let reading = Reading { consumer, topic, begin, each, read: read_by, stop: told };
         let wanted = Arc::clone(&expected);
@@ -115,7 +115,7 @@ struct Reading {
     begin: Vec<i64>,
     each: EachValue,
     read: Arc<Mutex<TopicRead>>,
-    stop: Arc<Stop>,
+    stop: Arc<StopSignal>,
 }
 
 impl Reading {

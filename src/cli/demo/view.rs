@@ -1,6 +1,6 @@
 //! The live table: drawn in place on a terminal, a line a second elsewhere. To stderr.
 
-use super::{facts::Facts, simulators::Tallies, topic_reader::TopicRead};
+use super::{facts::DemoStats, simulators::Tallies, topic_reader::TopicRead};
 use crate::{
     cli::{
         demo::report::Report,
@@ -21,7 +21,7 @@ pub(super) struct View {
     began: Instant,
     /// How long the simulators ran, once they have ended.
     seconds: Option<f64>,
-    last: Seen,
+    last: Counts,
     bar: ProgressBar,
     /// Taken when the table is drawn, so that a report can borrow them.
     entries: TapTally,
@@ -33,13 +33,13 @@ pub(super) struct View {
 
 /// Counts at one moment: the next table shows what was added.
 #[derive(Clone, Copy, Default)]
-struct Seen {
+struct Counts {
     seconds: f64,
     decisions: u64,
 }
 
 /// One drawing's numbers.
-struct Drawing<'a> {
+struct Frame<'a> {
     seconds: f64,
     now_per_second: u64,
     interval: LatencySummary,
@@ -49,7 +49,7 @@ struct Drawing<'a> {
     recharges: u64,
     fraud_read: &'a TopicRead,
     errors: u64,
-    facts: &'a Facts,
+    facts: &'a DemoStats,
 }
 
 impl View {
@@ -62,7 +62,7 @@ impl View {
             tallies: Tallies::default(),
             began,
             seconds: None,
-            last: Seen::default(),
+            last: Counts::default(),
             bar,
             entries: TapTally::default(),
             exits: CallTally::default(),
@@ -90,14 +90,14 @@ impl View {
         interval
     }
 
-    pub(super) fn draw(&mut self, facts: &Facts, fraud_read: TopicRead) {
+    pub(super) fn draw(&mut self, facts: &DemoStats, fraud_read: TopicRead) {
         self.fraud_read = fraud_read;
         let interval = self.take();
-        let now = Seen { seconds: self.began.elapsed().as_secs_f64(), decisions: self.entries.decisions() };
+        let now = Counts { seconds: self.began.elapsed().as_secs_f64(), decisions: self.entries.decisions() };
         let since = now.seconds - self.last.seconds;
         let added = now.decisions - self.last.decisions;
         self.last = now;
-        let drawing = Drawing {
+        let drawing = Frame {
             seconds: now.seconds,
             now_per_second: if since > 0.0 { (added as f64 / since).round() as u64 } else { 0 },
             interval,
@@ -156,7 +156,7 @@ impl View {
 /// More of an alert would break the table.
 const ALERT_CHARS_MAX: usize = 100;
 
-impl Drawing<'_> {
+impl Frame<'_> {
     fn per_second(&self) -> u64 {
         if self.seconds > 0.0 { (self.entries.decisions() as f64 / self.seconds).round() as u64 } else { 0 }
     }
@@ -242,28 +242,28 @@ impl Drawing<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::demo::{exported::Exported, node_facts::NodeFacts};
+    use crate::cli::demo::{exported::Exported, node_facts::NodeStats};
     use expect_test::expect;
 
     #[test]
     fn a_table_for_terminals_and_a_line_for_files() {
-        let node = NodeFacts {
+        let node = NodeStats {
             resident_bytes: 300 << 20,
             rows: 1_234,
             log_segments: 2,
             log_bytes: 65 << 20,
             syncs: 1_000,
             sync_us: 250_000,
-            ..NodeFacts::default()
+            ..NodeStats::default()
         };
-        let facts = Facts {
+        let facts = DemoStats {
             node,
             fraud_by_rule: [("double_tap", 1), ("many_stations", 2), ("many_entries", 0)]
                 .map(|(name, hits)| (name.to_string(), hits))
                 .to_vec(),
             exported: Some(Exported { rows: 3_000, lag_rows: 4, state: "waiting" }),
         };
-        let drawing = Drawing {
+        let drawing = Frame {
             seconds: 10.0,
             now_per_second: 5_000,
             interval: LatencySummary { p50_ms: 0.5, p99_ms: 1.0, p999_ms: 2.0, ..LatencySummary::default() },

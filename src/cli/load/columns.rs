@@ -2,7 +2,7 @@
 
 use crate::{
     cli::csv_reader,
-    tools::client::declared::{Declared, DeclaredTable},
+    tools::client::declared::{DeclaredField, DeclaredTable},
 };
 use anyhow::{Result, bail, ensure};
 use csv::StringRecord;
@@ -27,7 +27,7 @@ pub(super) const SEPARATORS: [(u8, &str); 4] =
 /// Where each column's value comes from, in the table's order.
 #[derive(Debug)]
 pub(super) struct ColumnMap {
-    columns: Vec<(Declared, Origin)>,
+    columns: Vec<(DeclaredField, Origin)>,
     fields: usize,
 }
 
@@ -37,13 +37,13 @@ enum Origin {
     Default(Value),
 }
 
-fn position(columns: &[Declared], field: &str) -> Option<usize> {
+fn position(columns: &[DeclaredField], field: &str) -> Option<usize> {
     columns.iter().position(|column| column.name.eq_ignore_ascii_case(field.trim()))
 }
 
 /// The separator by which the first line names most columns, or else has as many fields as the table has
 /// columns, or else has fields at all.
-pub(super) fn separator_of(beginning: &[u8], columns: &[Declared]) -> u8 {
+pub(super) fn separator_of(beginning: &[u8], columns: &[DeclaredField]) -> u8 {
     let likeness = |separator: u8| {
         let first = csv_reader::first_of(beginning, separator);
         let named = first.iter().filter(|field| position(columns, field).is_some()).count();
@@ -81,7 +81,7 @@ impl ColumnMap {
         if let Some(unknown) = named.iter().position(Option::is_none) {
             bail!(unknown_column(table, first[unknown].trim(), header));
         }
-        let origin = |(column, declared): (usize, &Declared)| -> Result<(Declared, Origin)> {
+        let origin = |(column, declared): (usize, &DeclaredField)| -> Result<(DeclaredField, Origin)> {
             let mut fields = (0..named.len()).filter(|&field| named[field] == Some(column));
             let field = fields.next();
             ensure!(fields.next().is_none(), "the header names {} twice", declared.name);
@@ -110,7 +110,7 @@ impl ColumnMap {
         if record.len() != self.fields {
             return Err(format!("{} fields, {} expected", record.len(), self.fields));
         }
-        let value = |(declared, origin): &(Declared, Origin)| match origin {
+        let value = |(declared, origin): &(DeclaredField, Origin)| match origin {
             Origin::Default(value) => Ok(value.clone()),
             Origin::Field(field) => match &record[*field] {
                 "" | "\\N" => Ok(Value::Null),
@@ -122,7 +122,7 @@ impl ColumnMap {
 
     /// The same of a row whose values have types. An empty text is no NULL here.
     pub(super) fn convert(&self, row: &[Value]) -> Result<Vec<Value>, String> {
-        let value = |(declared, origin): &(Declared, Origin)| match origin {
+        let value = |(declared, origin): &(DeclaredField, Origin)| match origin {
             Origin::Default(value) => Ok(value.clone()),
             Origin::Field(field) => convert(&row[*field], declared.declared_type)
                 .map_err(|error| format!("{}: {error}", declared.name)),
@@ -137,7 +137,7 @@ fn is_like_a_name(field: &str) -> bool {
         && field.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | ' '))
 }
 
-fn default_of(declared: &Declared, now_us: i64) -> Value {
+fn default_of(declared: &DeclaredField, now_us: i64) -> Value {
     if declared.default_now {
         return Value::Timestamp(now_us);
     }
@@ -160,7 +160,7 @@ mod tests {
     use tollgate_schema::types::Type;
 
     fn stations() -> DeclaredTable {
-        let column = |name: &str, declared_type, default| Declared {
+        let column = |name: &str, declared_type, default| DeclaredField {
             name: name.to_string(),
             declared_type,
             default,

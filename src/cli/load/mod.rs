@@ -13,11 +13,11 @@ use super::{
     source::Source,
 };
 use crate::{
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
     tools::client::{
         Connection, Pipeline, Reply,
         answer::{LOST, reason_of},
-        declared::{self, Declared, DeclaredTable},
+        declared::{self, DeclaredField, DeclaredTable},
     },
 };
 use anyhow::{Context, Result, ensure};
@@ -114,7 +114,7 @@ type Shared = Arc<Mutex<Outcome>>;
 
 impl Load {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let stop = Stop::on_signals()?;
+        let stop = StopSignal::on_signals()?;
         self.load(&stop)
     }
 
@@ -128,12 +128,12 @@ impl Load {
     }
 
     /// The shell keeps its signals, and a row that fails is its statement's failure.
-    pub(super) fn run_in_shell(self, stop: &Stop) -> Result<()> {
+    pub(super) fn run_in_shell(self, stop: &StopSignal) -> Result<()> {
         ensure!(self.load(stop)? == ExitCode::SUCCESS, "not all rows were loaded");
         Ok(())
     }
 
-    fn load(&self, stop: &Stop) -> Result<ExitCode> {
+    fn load(&self, stop: &StopSignal) -> Result<ExitCode> {
         let started = clock::now();
         let mut connection = Connection::open(&self.server.server)?;
         let table = declared::table(&mut connection, &self.table)?;
@@ -214,7 +214,7 @@ impl Load {
         mut input: InputRows<'_>,
         procedure: &str,
         outcome: &Shared,
-        stop: &Stop,
+        stop: &StopSignal,
         progress: &mut Progress,
     ) -> Result<()> {
         let counted = outcome.clone();
@@ -383,7 +383,7 @@ impl ValueEnum for Header {
 
 /// For the fuzzers: the rows of a file, and what is wrong with the first line that is none.
 #[doc(hidden)]
-pub fn rows_of_csv(columns: &[Declared], file: &[u8]) -> Result<Vec<Vec<Value>>, String> {
+pub fn rows_of_csv(columns: &[DeclaredField], file: &[u8]) -> Result<Vec<Vec<Value>>, String> {
     let table = DeclaredTable { name: "T".to_string(), columns: columns.to_vec() };
     let (beginning, rest) = beginning_of(file).map_err(|error| error.to_string())?;
     let separator = separator_of(&beginning, columns);

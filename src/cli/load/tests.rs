@@ -85,7 +85,7 @@ fn load(stations: &Stations, text: &str, change: impl FnOnce(&mut Load)) -> (Res
         window: 8,
     };
     change(&mut load);
-    let loaded = load.load(&Stop::default()).map(|code| code == ExitCode::SUCCESS);
+    let loaded = load.load(&StopSignal::default()).map(|code| code == ExitCode::SUCCESS);
     (loaded, read(&rejects))
 }
 

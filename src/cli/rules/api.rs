@@ -118,7 +118,7 @@ pub(in crate::cli) fn progress_bar() -> ProgressBar {
     ProgressBar::no_length().with_style(style.expect("the template is a constant that indicatif takes"))
 }
 
-fn json_of(answer: &http::HttpAnswer) -> Result<Json> {
+fn json_of(answer: &http::HttpResponse) -> Result<Json> {
     unless_refused(serde_json::from_slice(&answer.body).context("the answer is no JSON")?)
 }
 

@@ -24,7 +24,7 @@ use std::{
 use tollgate_procedures::{
     Registry,
     registry::check_pack,
-    rules::{Finding, cases, costs},
+    rules::{Diagnostic, cases, costs},
 };
 use tollgate_schema::catalog::PackDef;
 
@@ -119,7 +119,7 @@ fn check(registry: &Registry, folder: &Path) -> Result<Option<(Registry, PackDef
     };
     for finding in found {
         let file = folder.join(&finding.file).display().to_string();
-        print_line(&Finding { file, ..finding }.to_string())?;
+        print_line(&Diagnostic { file, ..finding }.to_string())?;
     }
     Ok(checked.map(|registry| (registry, pack)))
 }

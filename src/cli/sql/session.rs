@@ -13,7 +13,7 @@ use super::{
 use crate::{
     os::{
         clock,
-        stop::{Interrupts, Stop},
+        stop::{Interrupts, StopSignal},
     },
     tools::client::{Connection, ResultTable},
 };
@@ -89,7 +89,7 @@ impl Session {
     }
 
     /// What Ctrl-C tells from now on.
-    fn next_stop(&self) -> Result<Arc<Stop>> {
+    fn next_stop(&self) -> Result<Arc<StopSignal>> {
         let stop = self.interrupts.as_ref().map_or_else(|| Some(Arc::default()), Interrupts::next_stop);
         stop.context("interrupted: the rest is not run")
     }

@@ -14,7 +14,7 @@ mod streams;
 #[cfg(test)]
 mod tests;
 
-pub(super) use pictures::PictureExport;
+pub(super) use pictures::TableExport;
 pub(super) use streams::StreamExport;
 
 use crate::config::export::ExportConfig;

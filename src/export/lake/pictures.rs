@@ -9,14 +9,14 @@ use super::{
 };
 use crate::{
     config::export::ExportConfig,
-    export::{calls::Caller, facts::PartitionExportFacts, verdict::Backoff},
+    export::{calls::Caller, facts::PartitionExportStats, verdict::Backoff},
     format::columnar::{ColumnarFormat, ColumnarWriter, Field, FieldType, StoredColumns},
     node::executors::FREEZE_MAX,
-    os::{clock, stop::Stop, threads::lower_priority},
+    os::{clock, stop::StopSignal, threads::lower_priority},
 };
 use anyhow::{Context, Result};
 use std::{sync::Arc, time::Duration};
-use tollgate_engine::partition::FrozenAt;
+use tollgate_engine::partition::PositionedSnapshot;
 use tollgate_procedures::builtin::exports::{ExportKeep, ExportList};
 use tollgate_schema::value::Value;
 
@@ -24,22 +24,22 @@ use tollgate_schema::value::Value;
 const WAIT_MAX_US: i64 = 10_000_000;
 
 /// The tables of one export.
-pub(in crate::export) struct PictureExport {
+pub(in crate::export) struct TableExport {
     pub(in crate::export) export: ExportConfig,
     pub(in crate::export) caller: Caller,
-    pub(in crate::export) tables: Vec<Arc<PartitionExportFacts>>,
+    pub(in crate::export) tables: Vec<Arc<PartitionExportStats>>,
 }
 
 /// All partitions at one moment.
-struct Moment {
+struct DatabaseSnapshot {
     /// Whatever was acknowledged before it is in the views.
     time_us: i64,
-    views: Vec<FrozenAt>,
+    views: Vec<PositionedSnapshot>,
 }
 
-impl PictureExport {
+impl TableExport {
     /// Until told to stop.
-    pub(in crate::export) fn run(self, stop: &Stop) {
+    pub(in crate::export) fn run(self, stop: &StopSignal) {
         lower_priority();
         let (period_us, mut backoff, mut last_us) = (self.export.tables_every_us(), Backoff::default(), None);
         while !stop.is_stopped() {
@@ -63,7 +63,7 @@ impl PictureExport {
     }
 
     /// Writes the pictures of a period that are not there yet.
-    fn write_period(&self, start_us: i64, stop: &Stop) -> Result<()> {
+    fn write_period(&self, start_us: i64, stop: &StopSignal) -> Result<()> {
         // No export has a slash in its name.
         let name = format!("{}/picture", self.export.name);
         let positions = self.caller.call(0, &ExportList {})?;
@@ -80,7 +80,7 @@ impl PictureExport {
                 None => {
                     let time_us = clock::wall_us();
                     moment
-                        .insert(Moment { time_us, views: self.caller.node.executors.freeze_all(FREEZE_MAX)? })
+                        .insert(DatabaseSnapshot { time_us, views: self.caller.node.executors.freeze_all(FREEZE_MAX)? })
                 }
             };
             let Some((content, rows)) = encode(&facts.stream_name, moment, stop)? else { break };
@@ -96,7 +96,7 @@ impl PictureExport {
 
 /// A table's file with the columns that it has at that moment, and how many rows it has. `None`: the export
 /// was stopped meanwhile.
-fn encode(table: &str, moment: &Moment, stop: &Stop) -> Result<Option<(Vec<u8>, u64)>> {
+fn encode(table: &str, moment: &DatabaseSnapshot, stop: &StopSignal) -> Result<Option<(Vec<u8>, u64)>> {
     let catalog = moment.views[0].rows.catalog();
     let id = catalog.find(table).with_context(|| format!("there is no table {table}"))?;
     let columns = StoredColumns::of(catalog.table(id));

@@ -4,7 +4,7 @@
 use super::layout::FilePath;
 use crate::{
     backup::{s3::Bucket, target::Target},
-    config::{BackupPlace, export::ExportConfig},
+    config::{BackupDestination, export::ExportConfig},
     os::clock,
 };
 use anyhow::{Context, Result};
@@ -29,10 +29,10 @@ impl FileStore {
     /// life.
     pub(super) fn open(export: &ExportConfig, writer: &str) -> Result<FileStore> {
         match export.to.as_ref().context("the export has no place")? {
-            BackupPlace::Bucket { name, prefix } => {
+            BackupDestination::Bucket { name, prefix } => {
                 Ok(FileStore::Bucket(Box::new(Bucket::new(name, prefix, &export.s3)?)))
             }
-            BackupPlace::Directory(root) => {
+            BackupDestination::Directory(root) => {
                 let root = std::path::absolute(root)?;
                 let unfinished = root.join(UNFINISHED).join(format!("{}.{writer}", export.name));
                 let clear = || -> io::Result<()> {

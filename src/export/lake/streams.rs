@@ -7,11 +7,11 @@ use super::{
     store::FileStore,
 };
 use crate::{
-    calls::stream_read::Wanted,
+    calls::stream_read::SliceRange,
     config::export::ExportConfig,
-    export::{calls::Caller, facts::PartitionExportFacts, verdict::Backoff},
+    export::{calls::Caller, facts::PartitionExportStats, verdict::Backoff},
     format::columnar::{ColumnarFormat, ColumnarWriter, Field, FieldType, StoredColumns},
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
 };
 use anyhow::Result;
 use std::{
@@ -33,7 +33,7 @@ pub(in crate::export) struct StreamExport {
 
 /// One partition of a stream on its way.
 struct PartitionFiles {
-    facts: Arc<PartitionExportFacts>,
+    facts: Arc<PartitionExportStats>,
     files: StreamFiles,
     /// `None`: it has stopped for good.
     progress: Option<StreamProgress>,
@@ -43,9 +43,9 @@ impl StreamExport {
     pub(in crate::export) fn new(
         export: ExportConfig,
         caller: Caller,
-        facts: &[Arc<PartitionExportFacts>],
+        facts: &[Arc<PartitionExportStats>],
     ) -> StreamExport {
-        let partition = |facts: &Arc<PartitionExportFacts>| PartitionFiles {
+        let partition = |facts: &Arc<PartitionExportStats>| PartitionFiles {
             facts: facts.clone(),
             files: StreamFiles::new(&facts.stream_name, caller.node.cluster_start_ms, facts.partition),
             progress: Some(StreamProgress::new()),
@@ -54,7 +54,7 @@ impl StreamExport {
     }
 
     /// Until told to stop. Rows that are in no file by then wait in their stream for the next leader.
-    pub(in crate::export) fn run(mut self, stop: &Stop) {
+    pub(in crate::export) fn run(mut self, stop: &StopSignal) {
         let (mut store, mut backoff) = (None, Backoff::default());
         while !stop.is_stopped() {
             let (mut has_written, mut has_failed) = (false, false);
@@ -90,7 +90,7 @@ impl PartitionFiles {
         store: &mut Option<FileStore>,
     ) -> Result<bool> {
         let Some(mut progress) = self.progress.take() else { return Ok(false) };
-        let PartitionExportFacts { partition, stream_name, .. } = &*self.facts;
+        let PartitionExportStats { partition, stream_name, .. } = &*self.facts;
         let is_written = loop {
             match progress.step().clone() {
                 Step::Claim(wanted) => {
@@ -151,9 +151,9 @@ impl PartitionFiles {
 
     /// The rows from an offset on, as many as a file takes.
     fn read(&self, export: &ExportConfig, caller: &Caller, from: u64) -> Result<StreamSlice> {
-        let PartitionExportFacts { stream, partition, .. } = *self.facts;
+        let PartitionExportStats { stream, partition, .. } = *self.facts;
         let bytes = export.file_bytes as usize;
-        let slice = caller.rows(Wanted { stream, partition, from, bytes })?.wait(caller)?;
+        let slice = caller.rows(SliceRange { stream, partition, from, bytes })?.wait(caller)?;
         let (first, end) = slice.bounds();
         self.facts.first.store(first, Relaxed);
         self.facts.end.store(end, Relaxed);

@@ -6,7 +6,7 @@ use super::{
     super::{
         decoder::Field,
         error::DecodeError,
-        parameter::{Wanted, utf8},
+        parameter::{ParameterTarget, utf8},
     },
     bytes::{Cursor, decimal_of},
     schema::{Kind, Logical, Node, Primitive, RecordField, Schema},
@@ -226,7 +226,7 @@ fn binary(bytes: &[u8], logical: Logical) -> Item<'_> {
 }
 
 impl Item<'_> {
-    fn put(self, wanted: Wanted, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+    fn put(self, wanted: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
         let out_of_range = || format!("it is out of range for {}", wanted.parameter_type);
         match self {
             Item::Null => wanted.null(writer),

@@ -13,17 +13,17 @@ const RESERVED: [&str; 10] =
 
 /// The one JSON of a schema that was read before, and so is one.
 pub(crate) fn without_redundancy(schema: Json) -> Json {
-    Plain::default().schema(schema, "")
+    Normalizer::default().schema(schema, "")
 }
 
 #[derive(Default)]
-struct Plain {
+struct Normalizer {
     /// Full names of the types so far: a name without a point may mean one of the namespace around it, or one
     /// of none.
     defined: BTreeSet<String>,
 }
 
-impl Plain {
+impl Normalizer {
     fn schema(&mut self, json: Json, namespace: &str) -> Json {
         match json {
             Json::String(name) => Json::String(self.reference(name, namespace)),

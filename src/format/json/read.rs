@@ -3,7 +3,7 @@
 use super::super::{
     decoder::Field,
     error::DecodeError,
-    parameter::{Wanted, quick_integer, shown, utf8},
+    parameter::{ParameterTarget, quick_integer, shown, utf8},
 };
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -165,7 +165,7 @@ impl<'a> Visitor<'a> for NameVisitor {
 }
 
 /// One JSON value, whose text is well formed.
-fn put(raw: &str, wanted: Wanted, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+fn put(raw: &str, wanted: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
     match raw.as_bytes().first() {
         Some(b'"') => put_text(raw, wanted, writer),
         Some(b'n') => wanted.null(writer),
@@ -179,7 +179,7 @@ fn put(raw: &str, wanted: Wanted, writer: &mut ParamWriter<'_>) -> Result<(), St
     }
 }
 
-fn put_text(raw: &str, wanted: Wanted, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+fn put_text(raw: &str, wanted: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
     let inner = &raw[1..raw.len() - 1];
     let text: Cow<'_, str> = if inner.contains('\\') {
         serde_json::from_str(raw).map_err(|error| error.to_string())?
@@ -194,7 +194,7 @@ fn put_text(raw: &str, wanted: Wanted, writer: &mut ParamWriter<'_>) -> Result<(
     wanted.text(text.as_bytes(), writer)
 }
 
-fn put_number(raw: &str, wanted: Wanted, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+fn put_number(raw: &str, wanted: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
     let malformed = || format!("{} can't be read as {}", shown(raw.as_bytes()), wanted.parameter_type);
     match wanted.parameter_type {
         Type::Varchar { .. } => wanted.varchar(raw, writer),

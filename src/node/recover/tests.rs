@@ -51,7 +51,7 @@ fn the_identity_of_another_node_is_refused() {
 fn a_snapshot_of_another_node_is_refused() {
     let group = log_of(1, 1_000);
     let blocks = &blocks_by_partition(&group, 1).expect("rounds")[0];
-    let head = |index: u64, state_us: i64| SnapshotHead {
+    let head = |index: u64, state_us: i64| SnapshotHeader {
         database: DatabaseId::UNKNOWN,
         group: 0,
         meta: SnapshotMeta { index, term: 2, members: Membership::of_voters(&[FOUNDER]) },

@@ -4,7 +4,7 @@
 //! To fill one slows the log's syncs, so beside calls it is filled little faster than the log grows. An idle
 //! node hurries, and makes all that it keeps if it has written much. Never knows: what is in the log.
 
-use super::{Pace, Snapshots};
+use super::{RateLimiter, Snapshots};
 use crate::os::clock;
 use anyhow::Result;
 use std::time::{Duration, Instant};
@@ -45,7 +45,7 @@ impl Snapshots {
     ) -> Result<Option<NewSpare>> {
         let maker = &self.source.spares;
         let has_written_much = before_bytes > maker.segment_bytes() / 2;
-        let mut pace = Pace::new(&self.source.config.snapshot, &self.stop);
+        let mut pace = RateLimiter::new(&self.source.config.snapshot, &self.stop);
         // A burst that has ended while no spare was being filled is no reason to hurry.
         let counted_from = if spare.is_some() { before_bytes } else { self.appended_bytes() };
         loop {

@@ -8,8 +8,8 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use tollgate_cluster::consensus::Consensus;
 use tollgate_procedures::rules::analysis::{
-    Past, Progress,
-    erasure::{self, Erase, EraseFromStreams, Exporter, Traces},
+    HistorySnapshot, Progress,
+    erasure::{self, Erase, EraseFromStreams, Exporter, ErasureMatches},
 };
 
 /// Who keeps paying while he is erased leaves new rows each time.
@@ -35,7 +35,7 @@ impl Job {
         self.frees_space = true;
         let (mut deleted, mut trimmed) = (BTreeMap::<String, u64>::new(), None);
         for _ in 0..SEARCHES_MAX {
-            let Traces { fingerprint, rows, in_tables, in_streams, stream_ends, in_audit_trail } =
+            let ErasureMatches { fingerprint, rows, in_tables, in_streams, stream_ends, in_audit_trail } =
                 self.search(pack, whom)?;
             if !rows.is_empty() {
                 self.begin("deleting", Some(rows.len() as u64));
@@ -63,10 +63,10 @@ impl Job {
         bail!("events about this {} keep coming: stop them, and erase it again", whom.entity)
     }
 
-    fn search(&mut self, pack: &str, Erasure { entity, key, .. }: &Erasure) -> Result<Traces> {
+    fn search(&mut self, pack: &str, Erasure { entity, key, .. }: &Erasure) -> Result<ErasureMatches> {
         let (views, registry) = self.freeze()?;
         let pack = in_force(&registry, pack)?;
-        Ok(erasure::search(&Past::new(&views), registry.policies(), pack, (entity, key), self)?)
+        Ok(erasure::search(&HistorySnapshot::new(&views), registry.policies(), pack, (entity, key), self)?)
     }
 
     fn exporters(&self) -> Vec<Exporter> {

@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 /// The answer to a request.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     /// Of HTTP.
     pub status: u16,
     /// JSON.
@@ -17,7 +17,7 @@ pub(crate) struct Answer {
 
 /// Why a request is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
+pub(super) enum Rejection {
     #[error("HTTP 404 Not Found")]
     NoSuchPath,
     #[error("HTTP 405 Method Not Allowed")]
@@ -66,50 +66,50 @@ pub(super) enum Refusal {
     InvalidSubject(String),
 }
 
-impl Refusal {
+impl Rejection {
     /// The registry's number for it. The first three digits are the status.
     fn code(&self) -> u32 {
         match self {
-            Refusal::NoSuchPath => 404,
-            Refusal::Method => 405,
-            Refusal::Incompatible(_) => 409,
-            Refusal::Body(_) => 422,
-            Refusal::NoSubject(_) => 40401,
-            Refusal::NoVersion(_) => 40402,
-            Refusal::NoSchemaId(_) | Refusal::NoSchema => 40403,
-            Refusal::SubjectSoftDeleted(_) => 40404,
-            Refusal::SubjectNotSoftDeleted(_) => 40405,
-            Refusal::VersionSoftDeleted(..) => 40406,
-            Refusal::VersionNotSoftDeleted(..) => 40407,
-            Refusal::NoLevel(_) => 40408,
-            Refusal::NoMode(_) => 40409,
-            Refusal::InvalidSchema(_) => 42201,
-            Refusal::InvalidVersion(_) => 42202,
-            Refusal::InvalidLevel => 42203,
-            Refusal::InvalidMode => 42204,
-            Refusal::NotPermitted(_) => 42205,
-            Refusal::InvalidSubject(_) => 42208,
+            Rejection::NoSuchPath => 404,
+            Rejection::Method => 405,
+            Rejection::Incompatible(_) => 409,
+            Rejection::Body(_) => 422,
+            Rejection::NoSubject(_) => 40401,
+            Rejection::NoVersion(_) => 40402,
+            Rejection::NoSchemaId(_) | Rejection::NoSchema => 40403,
+            Rejection::SubjectSoftDeleted(_) => 40404,
+            Rejection::SubjectNotSoftDeleted(_) => 40405,
+            Rejection::VersionSoftDeleted(..) => 40406,
+            Rejection::VersionNotSoftDeleted(..) => 40407,
+            Rejection::NoLevel(_) => 40408,
+            Rejection::NoMode(_) => 40409,
+            Rejection::InvalidSchema(_) => 42201,
+            Rejection::InvalidVersion(_) => 42202,
+            Rejection::InvalidLevel => 42203,
+            Rejection::InvalidMode => 42204,
+            Rejection::NotPermitted(_) => 42205,
+            Rejection::InvalidSubject(_) => 42208,
         }
     }
 }
 
 /// What a request leads to.
-pub(super) type Outcome = Result<(Json, Option<Change>), Refusal>;
+pub(super) type Outcome = Result<(Json, Option<Change>), Rejection>;
 
 /// An answer that changes nothing.
 pub(super) fn only(body: Json) -> Outcome {
     Ok((body, None))
 }
 
-impl From<Outcome> for Answer {
-    fn from(outcome: Outcome) -> Answer {
+impl From<Outcome> for Response {
+    fn from(outcome: Outcome) -> Response {
         match outcome {
-            Ok((body, change)) => Answer { status: 200, body: body.to_string(), change },
+            Ok((body, change)) => Response { status: 200, body: body.to_string(), change },
             Err(refusal) => {
                 let code = refusal.code();
                 let status = if code > 999 { code / 100 } else { code } as u16;
                 let body = json!({ "error_code": code, "message": refusal.to_string() });
-                Answer { status, body: body.to_string(), change: None }
+                Response { status, body: body.to_string(), change: None }
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Any bytes as a request to a registry with a subject or two, and as a change.
 
-use super::{Change, Registry, answer::Answer, change::ChangeError};
+use super::{Change, Registry, answer::Response, change::ChangeError};
 
 impl Registry {
     /// Answers a request and makes its change, for whoever keeps nothing.
@@ -10,7 +10,7 @@ impl Registry {
         path: &str,
         query: &str,
         body: &[u8],
-    ) -> Result<Answer, ChangeError> {
+    ) -> Result<Response, ChangeError> {
         let answer = self.decide(method, path, query, body);
         if let Some(change) = &answer.change {
             self.apply(change)?;

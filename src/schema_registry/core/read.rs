@@ -1,7 +1,7 @@
 //! Requests that only look.
 
 use super::{
-    answer::{Outcome, Refusal, only},
+    answer::{Outcome, Rejection, only},
     request::Query,
     subject::{Registry, Stored, Subject, Version},
 };
@@ -47,7 +47,7 @@ impl Registry {
             for (number, version) in &shown[first..] {
                 bytes += ENTRY_BYTES + self.schema(version.id).map_or(0, str::len);
                 if bytes > LIST_BYTES_MAX {
-                    return Err(Refusal::NotPermitted(format!(
+                    return Err(Rejection::NotPermitted(format!(
                         "the list exceeds {LIST_BYTES_MAX} bytes; narrow it with subjectPrefix or latestOnly"
                     )));
                 }
@@ -68,7 +68,7 @@ impl Registry {
 
     /// The schema itself, not a text with it in it.
     fn text_of(&self, id: u32, shown: &str) -> Outcome {
-        let stored = self.schemas.get(&id).ok_or_else(|| Refusal::NoSchemaId(shown.to_owned()))?;
+        let stored = self.schemas.get(&id).ok_or_else(|| Rejection::NoSchemaId(shown.to_owned()))?;
         only(serde_json::from_str(&stored.text).expect("what is kept is JSON"))
     }
 
@@ -93,8 +93,8 @@ impl Registry {
         })
     }
 
-    fn stored(&self, id: &str) -> Result<(u32, &Stored), Refusal> {
-        let missing = || Refusal::NoSchemaId(id.chars().take(20).collect());
+    fn stored(&self, id: &str) -> Result<(u32, &Stored), Rejection> {
+        let missing = || Rejection::NoSchemaId(id.chars().take(20).collect());
         let number = id.parse().map_err(|_| missing())?;
         self.schemas.get(&number).map(|stored| (number, &**stored)).ok_or_else(missing)
     }
@@ -105,9 +105,9 @@ impl Registry {
         json!({ "subject": subject, "version": number, "id": version.id, "schema": text })
     }
 
-    pub(super) fn find_subject(&self, name: &str, deleted: bool) -> Result<&Subject, Refusal> {
+    pub(super) fn find_subject(&self, name: &str, deleted: bool) -> Result<&Subject, Rejection> {
         let subject = self.subjects.get(name).filter(|subject| subject.shown(deleted).next().is_some());
-        subject.ok_or_else(|| Refusal::NoSubject(name.to_owned()))
+        subject.ok_or_else(|| Rejection::NoSubject(name.to_owned()))
     }
 
     /// By number, or `latest`, or -1.
@@ -116,7 +116,7 @@ impl Registry {
         name: &str,
         version: &str,
         deleted: bool,
-    ) -> Result<(u32, Version), Refusal> {
+    ) -> Result<(u32, Version), Rejection> {
         let wanted = version_number(version)?;
         let subject = self.find_subject(name, deleted)?;
         let found = match wanted {
@@ -126,18 +126,18 @@ impl Registry {
                 version.map(|version| (number, *version))
             }
         };
-        found.ok_or_else(|| Refusal::NoVersion(version.to_owned()))
+        found.ok_or_else(|| Rejection::NoVersion(version.to_owned()))
     }
 }
 
 /// `None`: the latest.
-fn version_number(version: &str) -> Result<Option<u32>, Refusal> {
+fn version_number(version: &str) -> Result<Option<u32>, Rejection> {
     if version == "latest" || version == "-1" {
         return Ok(None);
     }
     let number = version.parse::<i32>().ok().filter(|number| *number > 0);
     match number {
         Some(number) => Ok(Some(number.unsigned_abs())),
-        None => Err(Refusal::InvalidVersion(version.chars().take(20).collect())),
+        None => Err(Rejection::InvalidVersion(version.chars().take(20).collect())),
     }
 }

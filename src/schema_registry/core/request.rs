@@ -1,6 +1,6 @@
 //! A request's path, query and body, taken apart.
 
-use super::answer::Refusal;
+use super::answer::Rejection;
 use crate::format::url;
 use serde::de::DeserializeOwned;
 
@@ -37,14 +37,14 @@ impl Query<'_> {
 }
 
 /// A body of JSON.
-pub(super) fn body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(bytes).map_err(|error| Refusal::Body(error.to_string()))
+pub(super) fn body<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Rejection> {
+    serde_json::from_slice(bytes).map_err(|error| Rejection::Body(error.to_string()))
 }
 
 /// Whether a new subject may be called so.
-pub(super) fn check_subject(name: &str) -> Result<(), Refusal> {
+pub(super) fn check_subject(name: &str) -> Result<(), Rejection> {
     if name.is_empty() || name.len() > SUBJECT_BYTES_MAX || name.chars().any(char::is_control) {
-        return Err(Refusal::InvalidSubject(name.chars().take(SUBJECT_BYTES_MAX).collect()));
+        return Err(Rejection::InvalidSubject(name.chars().take(SUBJECT_BYTES_MAX).collect()));
     }
     Ok(())
 }

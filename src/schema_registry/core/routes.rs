@@ -1,7 +1,7 @@
 //! Which request is which.
 
 use super::{
-    answer::{Answer, Outcome, Refusal, only},
+    answer::{Response, Outcome, Rejection, only},
     request::{Query, segments},
     subject::Registry,
 };
@@ -10,15 +10,15 @@ use serde_json::json;
 impl Registry {
     /// Answers a request and says what it would change; changes nothing. `path`: without the query, encoded
     /// as it came. `query`: what stands behind the `?`, or nothing.
-    pub(crate) fn decide(&self, method: &str, path: &str, query: &str, body: &[u8]) -> Answer {
+    pub(crate) fn decide(&self, method: &str, path: &str, query: &str, body: &[u8]) -> Response {
         let outcome = match segments(path) {
             Some(segments) => {
                 let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
                 self.route(method, &segments, Query(query), body)
             }
-            None => Err(Refusal::NoSuchPath),
+            None => Err(Rejection::NoSuchPath),
         };
-        Answer::from(outcome)
+        Response::from(outcome)
     }
 
     fn route(&self, method: &str, segments: &[&str], query: Query<'_>, body: &[u8]) -> Outcome {
@@ -28,39 +28,39 @@ impl Registry {
             ["subjects", rest @ ..] => self.route_subjects(method, rest, query, body),
             ["compatibility", "subjects", subject, "versions"] => match method {
                 "POST" => self.check_all(subject, query, body),
-                _ => Err(Refusal::Method),
+                _ => Err(Rejection::Method),
             },
             ["compatibility", "subjects", subject, "versions", version] => match method {
                 "POST" => self.check_one(subject, version, query, body),
-                _ => Err(Refusal::Method),
+                _ => Err(Rejection::Method),
             },
             ["config"] => match method {
                 "GET" => only(json!({ "compatibilityLevel": self.global_level().name() })),
                 "PUT" => self.set_level(None, body),
                 "DELETE" => self.clear_global_level(),
-                _ => Err(Refusal::Method),
+                _ => Err(Rejection::Method),
             },
             ["config", subject] => match method {
                 "GET" => self.level_for(subject, query),
                 "PUT" => self.set_level(Some(subject), body),
                 "DELETE" => self.clear_level(subject),
-                _ => Err(Refusal::Method),
+                _ => Err(Rejection::Method),
             },
             ["mode"] => self.mode(method, None, query, body),
             ["mode", subject] => self.mode(method, Some(subject), query, body),
             // There is only the one without a name.
             ["contexts"] if method == "GET" => only(json!([":.:"])),
-            _ => Err(Refusal::NoSuchPath),
+            _ => Err(Rejection::NoSuchPath),
         }
     }
 
     fn root(&self, method: &str) -> Outcome {
-        if method == "GET" { only(json!({})) } else { Err(Refusal::Method) }
+        if method == "GET" { only(json!({})) } else { Err(Rejection::Method) }
     }
 
     fn route_schemas(&self, method: &str, segments: &[&str], query: Query<'_>) -> Outcome {
         if method != "GET" {
-            return Err(Refusal::Method);
+            return Err(Rejection::Method);
         }
         match segments {
             [] => self.list_schemas(query),
@@ -69,7 +69,7 @@ impl Registry {
             ["ids", id, "schema"] => self.text_of_id(id),
             ["ids", id, "subjects"] => self.subjects_of_id(id, query),
             ["ids", id, "versions"] => self.versions_of_id(id, query),
-            _ => Err(Refusal::NoSuchPath),
+            _ => Err(Rejection::NoSuchPath),
         }
     }
 
@@ -95,8 +95,8 @@ impl Registry {
                 | [_, "versions", _]
                 | [_, "versions", _, "schema" | "referencedby"],
                 _,
-            ) => Err(Refusal::Method),
-            _ => Err(Refusal::NoSuchPath),
+            ) => Err(Rejection::Method),
+            _ => Err(Rejection::NoSuchPath),
         }
     }
 }

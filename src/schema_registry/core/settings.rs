@@ -1,7 +1,7 @@
 //! Requests about levels of compatibility and modes. There is one mode, in which all is allowed.
 
 use super::{
-    answer::{Outcome, Refusal, only},
+    answer::{Outcome, Rejection, only},
     change::Change,
     level::Level,
     request::{Query, body, check_subject},
@@ -16,12 +16,12 @@ const MODE: &str = "READWRITE";
 const LEVELS_MAX: usize = 10_000;
 
 #[derive(Deserialize)]
-struct GivenLevel {
+struct LevelBody {
     compatibility: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct GivenMode {
+struct ModeBody {
     mode: Option<String>,
 }
 
@@ -30,7 +30,7 @@ impl Registry {
         let level = match self.levels.get(subject) {
             Some(level) => *level,
             None if query.flag("defaultToGlobal") => self.global_level(),
-            None => return Err(Refusal::NoLevel(subject.to_owned())),
+            None => return Err(Rejection::NoLevel(subject.to_owned())),
         };
         only(json!({ "compatibilityLevel": level.name() }))
     }
@@ -41,17 +41,17 @@ impl Registry {
             && !self.levels.contains_key(name)
             && self.levels.len() >= LEVELS_MAX
         {
-            return Err(Refusal::NotPermitted(format!("{LEVELS_MAX} subjects have levels of their own")));
+            return Err(Rejection::NotPermitted(format!("{LEVELS_MAX} subjects have levels of their own")));
         }
-        let given: GivenLevel = body(bytes)?;
-        let level = given.compatibility.as_deref().and_then(Level::of_name).ok_or(Refusal::InvalidLevel)?;
+        let given: LevelBody = body(bytes)?;
+        let level = given.compatibility.as_deref().and_then(Level::of_name).ok_or(Rejection::InvalidLevel)?;
         let change = Change::SetLevel { subject: subject.map(str::to_owned), level: Some(level) };
         Ok((json!({ "compatibility": level.name() }), Some(change)))
     }
 
     /// Answers what it was.
     pub(super) fn clear_level(&self, subject: &str) -> Outcome {
-        let level = self.levels.get(subject).ok_or_else(|| Refusal::NoSubject(subject.to_owned()))?;
+        let level = self.levels.get(subject).ok_or_else(|| Rejection::NoSubject(subject.to_owned()))?;
         let change = Change::SetLevel { subject: Some(subject.to_owned()), level: None };
         Ok((json!({ "compatibilityLevel": level.name() }), Some(change)))
     }
@@ -71,17 +71,17 @@ impl Registry {
     ) -> Outcome {
         match (method, subject) {
             ("GET", Some(subject)) if !query.flag("defaultToGlobal") => {
-                Err(Refusal::NoMode(subject.to_owned()))
+                Err(Rejection::NoMode(subject.to_owned()))
             }
             ("GET", _) => only(json!({ "mode": MODE })),
             ("PUT", _) => {
-                let given: GivenMode = body(bytes)?;
+                let given: ModeBody = body(bytes)?;
                 match given.mode {
                     Some(mode) if mode.eq_ignore_ascii_case(MODE) => only(json!({ "mode": MODE })),
-                    _ => Err(Refusal::InvalidMode),
+                    _ => Err(Rejection::InvalidMode),
                 }
             }
-            _ => Err(Refusal::Method),
+            _ => Err(Rejection::Method),
         }
     }
 }

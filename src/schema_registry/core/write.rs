@@ -1,7 +1,7 @@
 //! Requests about a schema that comes with them, and deletions.
 
 use super::{
-    answer::{Outcome, Refusal, only},
+    answer::{Outcome, Rejection, only},
     change::Change,
     level::Level,
     request::{Query, body, check_subject},
@@ -21,7 +21,7 @@ const REASONS_MAX: usize = 20;
 
 /// What comes with a schema. Members of other names are passed over, for newer clients have more.
 #[derive(Deserialize)]
-struct Given {
+struct SchemaBody {
     schema: Option<String>,
     #[serde(rename = "schemaType")]
     schema_type: Option<String>,
@@ -36,9 +36,9 @@ struct NewSchema {
     identity: Identity,
 }
 
-fn given(bytes: &[u8]) -> Result<NewSchema, Refusal> {
-    let given: Given = body(bytes)?;
-    let wrong = |reason: String| Refusal::InvalidSchema(reason);
+fn given(bytes: &[u8]) -> Result<NewSchema, Rejection> {
+    let given: SchemaBody = body(bytes)?;
+    let wrong = |reason: String| Rejection::InvalidSchema(reason);
     if let Some(other) = given.schema_type.filter(|name| !name.eq_ignore_ascii_case("AVRO")) {
         return Err(wrong(format!("schemas of type {} are not supported, only AVRO", short(&other))));
     }
@@ -46,7 +46,7 @@ fn given(bytes: &[u8]) -> Result<NewSchema, Refusal> {
         return Err(wrong("references to other schemas are not supported".to_owned()));
     }
     if given.id.is_some_and(|id| id > 0) {
-        return Err(Refusal::NotPermitted(
+        return Err(Rejection::NotPermitted(
             "a schema's number is given here, mode IMPORT is not supported".to_owned(),
         ));
     }
@@ -90,13 +90,13 @@ impl Registry {
         }
         let kept = subject.map_or(0, |subject| subject.versions.len());
         if (subject.is_none() && self.subjects.len() >= SUBJECTS_MAX) || kept >= VERSIONS_MAX {
-            return Err(Refusal::NotPermitted(format!(
+            return Err(Rejection::NotPermitted(format!(
                 "there may be {SUBJECTS_MAX} subjects, and {VERSIONS_MAX} versions of each"
             )));
         }
         let level = self.level_of(name);
         if let Some((version, found)) = self.conflicts(level, &new.schema, &live).into_iter().next_back() {
-            return Err(Refusal::Incompatible(self.explain(name, level, version, &found)));
+            return Err(Rejection::Incompatible(self.explain(name, level, version, &found)));
         }
         let id = known_id.unwrap_or(self.last_id.saturating_add(1));
         let version = subject.map_or(0, |subject| subject.last_version).saturating_add(1);
@@ -147,7 +147,7 @@ impl Registry {
         let subject = self.find_subject(name, deleted)?;
         let new = given(bytes)?;
         let found = subject.shown(deleted).rfind(|(_, version)| self.is(*version, &new.identity));
-        let (number, version) = found.ok_or(Refusal::NoSchema)?;
+        let (number, version) = found.ok_or(Rejection::NoSchema)?;
         only(self.entry(name, number, version))
     }
 
@@ -172,10 +172,10 @@ impl Registry {
         let subject = self.find_subject(name, true)?;
         let is_live = subject.live().next().is_some();
         if permanent && is_live {
-            return Err(Refusal::SubjectNotSoftDeleted(name.to_owned()));
+            return Err(Rejection::SubjectNotSoftDeleted(name.to_owned()));
         }
         if !permanent && !is_live {
-            return Err(Refusal::SubjectSoftDeleted(name.to_owned()));
+            return Err(Rejection::SubjectSoftDeleted(name.to_owned()));
         }
         let numbers: Json = subject.shown(permanent).map(|(number, _)| json!(number)).collect();
         Ok((numbers, Some(Change::DeleteSubject { subject: name.to_owned(), permanent })))
@@ -187,10 +187,10 @@ impl Registry {
         let is_number = version.parse::<u32>().is_ok();
         let (number, found) = self.find_version(name, version, is_number || permanent)?;
         if permanent && !found.is_deleted {
-            return Err(Refusal::VersionNotSoftDeleted(name.to_owned(), number));
+            return Err(Rejection::VersionNotSoftDeleted(name.to_owned(), number));
         }
         if !permanent && found.is_deleted {
-            return Err(Refusal::VersionSoftDeleted(name.to_owned(), number));
+            return Err(Rejection::VersionSoftDeleted(name.to_owned(), number));
         }
         let change = Change::DeleteVersion { subject: name.to_owned(), version: number, permanent };
         Ok((json!(number), Some(change)))

@@ -8,7 +8,7 @@ use tollgate_schema::{
 
 /// How a call went, and its result tables.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answer {
+pub struct CallResponse {
     pub status: Status,
     /// Empty when the server said nothing.
     pub status_text: String,
@@ -23,11 +23,11 @@ pub struct ResultTable {
     pub rows: Vec<Vec<Value>>,
 }
 
-impl Answer {
+impl CallResponse {
     /// Reads the tables of a response.
-    pub fn of(response: &Response<'_>) -> Result<Answer, Malformed> {
+    pub fn of(response: &Response<'_>) -> Result<CallResponse, Malformed> {
         let tables = response.tables.iter().map(|table| ResultTable::of(&table?));
-        Ok(Answer {
+        Ok(CallResponse {
             status: response.status,
             status_text: response.status_text.unwrap_or_default().to_string(),
             tables: tables.collect::<Result<_, Malformed>>()?,
@@ -97,7 +97,7 @@ mod tests {
             row.put_i64(7).put_str("Davis");
         });
         let response = Response::success(1, Tables { count: 1, bytes: &bytes });
-        let answer = Answer::of(&response).unwrap();
+        let answer = CallResponse::of(&response).unwrap();
         assert!(answer.is_success());
         let table = answer.into_first_table();
         assert_eq!(table.integer(&table.rows[0], "id"), Some(7));
@@ -110,6 +110,6 @@ mod tests {
     fn a_broken_table_is_an_error() {
         let bytes = [0, 0, 0, 4, 0, 0, 0, 9];
         let response = Response::success(1, Tables { count: 1, bytes: &bytes });
-        assert!(matches!(Answer::of(&response), Err(Malformed::Table(_))));
+        assert!(matches!(CallResponse::of(&response), Err(Malformed::Table(_))));
     }
 }

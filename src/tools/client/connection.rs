@@ -1,7 +1,7 @@
 //! One call at a time.
 
 use super::{
-    Answer, ClientError, Credentials, ServerAddress,
+    CallResponse, ClientError, Credentials, ServerAddress,
     channel::Channel,
     error::Malformed,
     socket::{self, FrameBuffer},
@@ -48,7 +48,7 @@ impl Connection {
     }
 
     /// Calls a procedure and waits for its answer, whatever its status.
-    pub fn call(&mut self, procedure: &str, parameters: &[Value]) -> Result<Answer, ClientError> {
+    pub fn call(&mut self, procedure: &str, parameters: &[Value]) -> Result<CallResponse, ClientError> {
         self.call_with(procedure, |params| {
             for value in parameters {
                 params.put_value(value);
@@ -61,7 +61,7 @@ impl Connection {
         &mut self,
         procedure: &str,
         fill: impl FnOnce(&mut ParamWriter<'_>),
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<CallResponse, ClientError> {
         let handle = self.next_handle;
         self.next_handle += 1;
         self.request.clear();
@@ -76,7 +76,7 @@ impl Connection {
             let response = Response::read(body).map_err(|error| malformed(server, error.into()))?;
             match response.handle {
                 answered if answered == handle => {
-                    return Answer::of(&response).map_err(|reason| malformed(server, reason));
+                    return CallResponse::of(&response).map_err(|reason| malformed(server, reason));
                 }
                 HANDLE_PUSH_PROCEDURES | HANDLE_PUSH_TOPOLOGY => {}
                 unknown => return Err(malformed(server, Malformed::UnknownHandle(unknown))),

@@ -11,7 +11,7 @@ use tollgate_schema::{
 
 /// A column of a table, or a parameter of a procedure.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Declared {
+pub struct DeclaredField {
     pub name: String,
     pub declared_type: Type,
     /// What a column gets when nothing is given, if it is a constant.
@@ -25,7 +25,7 @@ pub struct Declared {
 pub struct DeclaredTable {
     /// As the server spells it.
     pub name: String,
-    pub columns: Vec<Declared>,
+    pub columns: Vec<DeclaredField>,
 }
 
 /// A procedure with its parameters in order.
@@ -33,10 +33,10 @@ pub struct DeclaredTable {
 pub struct DeclaredProcedure {
     /// As the server spells it.
     pub name: String,
-    pub parameters: Vec<Declared>,
+    pub parameters: Vec<DeclaredField>,
 }
 
-impl Declared {
+impl DeclaredField {
     /// A value of this type from its text.
     pub fn parse(&self, text: &str) -> Result<Value, String> {
         let value = convert(&Value::Varchar(text.to_string()), self.declared_type);
@@ -93,7 +93,7 @@ pub fn catalog(connection: &mut Connection, selector: &str) -> Result<ResultTabl
 }
 
 /// The columns that belong to `owner`, in order, and how the server spells it if there are any.
-fn named(columns: &ResultTable, owner_column: &str, owner: &str) -> Result<(Option<String>, Vec<Declared>)> {
+fn named(columns: &ResultTable, owner_column: &str, owner: &str) -> Result<(Option<String>, Vec<DeclaredField>)> {
     let mut spelt = None;
     let mut found = Vec::new();
     for row in &columns.rows {
@@ -109,7 +109,7 @@ fn named(columns: &ResultTable, owner_column: &str, owner: &str) -> Result<(Opti
         let default = columns.text(row, "COLUMN_DEF");
         let default_now = default == Some("CURRENT_TIMESTAMP");
         let default = default.and_then(|text| constant(text, declared_type));
-        found.push((position, Declared { name, declared_type, default, default_now }));
+        found.push((position, DeclaredField { name, declared_type, default, default_now }));
     }
     found.sort_by_key(|(position, _)| *position);
     Ok((spelt, found.into_iter().map(|(_, declared)| declared).collect()))
@@ -223,7 +223,7 @@ mod tests {
     fn text_becomes_a_value_or_an_error_that_names_the_column() {
         let column = |name: &str, declared_type| {
             let name = name.to_string();
-            Declared { name, declared_type, default: None, default_now: false }
+            DeclaredField { name, declared_type, default: None, default_now: false }
         };
         let text = column("NAME", Type::Varchar { max: 9, in_bytes: true });
         assert_eq!(

@@ -4,7 +4,7 @@
 //! request; after a failure to connect, it has not.
 
 use super::{ClientError, Credentials, ServerAddress, address::HTTP_PORT};
-use crate::outgoing::{self, NoAnswer, Url};
+use crate::outgoing::{self, RequestError, Url};
 use reqwest::{
     blocking::{Client, Response},
     header::CONTENT_TYPE,
@@ -22,12 +22,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A buffered response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HttpAnswer {
+pub struct HttpResponse {
     pub status: u16,
     pub body: Vec<u8>,
 }
 
-impl HttpAnswer {
+impl HttpResponse {
     /// Returns a field of the API's error object, if the body contains one.
     fn error_field(&self, name: &str) -> Option<String> {
         let body: serde_json::Value = serde_json::from_slice(&self.body).ok()?;
@@ -36,16 +36,16 @@ impl HttpAnswer {
 }
 
 /// Sends `GET` with the credentials from the environment. A denial of access is returned as an error.
-pub fn get(server: &ServerAddress, path: &str) -> Result<HttpAnswer, ClientError> {
+pub fn get(server: &ServerAddress, path: &str) -> Result<HttpResponse, ClientError> {
     check_access(server, request(server, &Credentials::of_environment()?, "GET", path, b"")?)
 }
 
 /// Like [`get`], with the method `DELETE`.
-pub fn delete(server: &ServerAddress, path: &str) -> Result<HttpAnswer, ClientError> {
+pub fn delete(server: &ServerAddress, path: &str) -> Result<HttpResponse, ClientError> {
     check_access(server, request(server, &Credentials::of_environment()?, "DELETE", path, b"{}")?)
 }
 
-fn check_access(server: &ServerAddress, answer: HttpAnswer) -> Result<HttpAnswer, ClientError> {
+fn check_access(server: &ServerAddress, answer: HttpResponse) -> Result<HttpResponse, ClientError> {
     let is_denied = match answer.status {
         401 | 403 | 429 => true,
         400.. => answer.error_field("code").is_some_and(|code| code == "tls_required"),
@@ -77,7 +77,7 @@ pub fn request(
     method: &str,
     path: &str,
     json: &[u8],
-) -> Result<HttpAnswer, ClientError> {
+) -> Result<HttpResponse, ClientError> {
     HttpClient::new(server, credentials)?.request(method, path, json)
 }
 
@@ -106,7 +106,7 @@ impl HttpClient {
     ///
     /// # Panics
     /// If `path` does not begin with `/`.
-    pub fn request(&self, method: &str, path: &str, json: &[u8]) -> Result<HttpAnswer, ClientError> {
+    pub fn request(&self, method: &str, path: &str, json: &[u8]) -> Result<HttpResponse, ClientError> {
         self.buffer(self.send(method, path, json)?)
     }
 
@@ -123,14 +123,14 @@ impl HttpClient {
         request.body(json.to_vec()).send().map_err(|error| self.classify(error))
     }
 
-    fn buffer(&self, response: Response) -> Result<HttpAnswer, ClientError> {
+    fn buffer(&self, response: Response) -> Result<HttpResponse, ClientError> {
         let (status, mut body) = (response.status().as_u16(), Vec::new());
         let read = response.take(RESPONSE_BYTES_MAX + 1).read_to_end(&mut body);
         if read.map_err(|error| lost(&self.server, &error))? as u64 > RESPONSE_BYTES_MAX {
             let reason = format!("the response exceeds {} MiB", RESPONSE_BYTES_MAX >> 20);
             return Err(ClientError::NotAServer { server: self.server.clone(), protocol: "HTTP", reason });
         }
-        Ok(HttpAnswer { status, body })
+        Ok(HttpResponse { status, body })
     }
 
     fn classify(&self, failure: reqwest::Error) -> ClientError {
@@ -139,7 +139,7 @@ impl HttpClient {
         let is_malformed = find_cause::<hyper::Error>(&failure).is_some_and(hyper::Error::is_parse);
         let (is_connect, is_dns, is_proxy) =
             (failure.is_connect(), failure.is_dns(), failure.proxy_url().is_some());
-        let error = io::Error::new(kind.unwrap_or(ErrorKind::Other), NoAnswer::from(failure));
+        let error = io::Error::new(kind.unwrap_or(ErrorKind::Other), RequestError::from(failure));
         match kind {
             _ if is_malformed => {
                 ClientError::NotAServer { server, protocol: "HTTP", reason: error.to_string() }
@@ -218,7 +218,7 @@ mod tests {
         ]);
         let client = HttpClient::new(&server, &Credentials::default()).unwrap();
         let send = || client.request("POST", "/path", b"{}");
-        assert_eq!(send().unwrap(), HttpAnswer { status: 200, body: b"[]".to_vec() });
+        assert_eq!(send().unwrap(), HttpResponse { status: 200, body: b"[]".to_vec() });
         assert_eq!(send().unwrap().status, 404);
         assert!(matches!(send(), Err(ClientError::Lost { .. })));
     }

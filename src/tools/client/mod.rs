@@ -26,7 +26,7 @@ mod socket;
 pub mod testing;
 
 pub use address::ServerAddress;
-pub use answer::{Answer, ResultTable};
+pub use answer::{CallResponse, ResultTable};
 pub use connection::Connection;
 pub use credentials::Credentials;
 pub use error::ClientError;

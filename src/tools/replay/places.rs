@@ -1,6 +1,6 @@
 //! Station names and bus routes as station ids.
 
-use super::tap::Place;
+use super::tap::Location;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Ids of stations that are named in a file begin after this, ids of bus routes after the other: the line's
@@ -26,7 +26,7 @@ const NAME_BYTES_MAX: usize = 25;
 
 /// Knows the id of every place.
 #[derive(Clone, Debug, Default)]
-pub struct Places {
+pub struct Locations {
     /// By the name in the taps.
     stations: BTreeMap<String, i16>,
     bus_routes: BTreeMap<String, i16>,
@@ -36,18 +36,18 @@ pub struct Places {
     pub loose: Vec<(String, String)>,
 }
 
-impl Places {
+impl Locations {
     /// `stations` and `bus_routes`: all names in the taps. `known`: the stations there are, if that is known;
     /// a name that is none of them has no id then.
     pub fn new(
         stations: &BTreeSet<String>,
         bus_routes: &BTreeSet<String>,
         known: Option<&BTreeSet<String>>,
-    ) -> Places {
-        let mut places = Places {
+    ) -> Locations {
+        let mut places = Locations {
             bus_routes: bus_routes.iter().cloned().zip(BUS_ROUTE_IDS_AFTER + 1..).collect(),
             names: (STATION_IDS_AFTER + 1..).zip(known.unwrap_or(stations).iter().cloned()).collect(),
-            ..Places::default()
+            ..Locations::default()
         };
         let words: Vec<(String, i16)> = places.names.iter().map(|(id, name)| (words_of(name), *id)).collect();
         for name in stations {
@@ -61,10 +61,10 @@ impl Places {
         places
     }
 
-    pub fn id(&self, place: Place<'_>) -> Option<i16> {
+    pub fn id(&self, place: Location<'_>) -> Option<i16> {
         match place {
-            Place::Station(name) => self.stations.get(name),
-            Place::BusRoute(route) => self.bus_routes.get(route),
+            Location::Station(name) => self.stations.get(name),
+            Location::BusRoute(route) => self.bus_routes.get(route),
         }
         .copied()
     }
@@ -142,12 +142,12 @@ mod tests {
 
     #[test]
     fn without_a_list_every_name_is_a_station() {
-        let places = Places::new(&names(&["Bank", "Angel"]), &names(&["N15", "25"]), None);
+        let places = Locations::new(&names(&["Bank", "Angel"]), &names(&["N15", "25"]), None);
         let ids =
-            [Place::Station("Angel"), Place::Station("Bank"), Place::BusRoute("25"), Place::BusRoute("N15")]
+            [Location::Station("Angel"), Location::Station("Bank"), Location::BusRoute("25"), Location::BusRoute("N15")]
                 .map(|place| places.id(place));
         assert_eq!(ids, [Some(1001), Some(1002), Some(10_001), Some(10_002)]);
-        assert_eq!(places.id(Place::Station("25")), None);
+        assert_eq!(places.id(Location::Station("25")), None);
         assert!(places.loose.is_empty());
         let stations: Vec<_> = places.new_stations().map(|s| (s.id, s.name, s.fare_cents)).collect();
         assert_eq!(stations[0], (1001, "Angel".to_string(), 250));
@@ -179,8 +179,8 @@ mod tests {
             "Heathrow Term 5",
             "Moon",
         ]);
-        let places = Places::new(&tapped, &names(&[]), Some(&known));
-        let station = |name| places.id(Place::Station(name)).map(|id| places.names[&id].as_str());
+        let places = Locations::new(&tapped, &names(&[]), Some(&known));
+        let station = |name| places.id(Location::Station(name)).map(|id| places.names[&id].as_str());
         assert_eq!(station("Canary Wharf DLR"), Some("Canary Wharf"));
         assert_eq!(station("High Street Kens"), Some("High Street Kensington"));
         assert_eq!(station("Hayes & Harlington"), Some("Hayes and Harlington"));
@@ -196,9 +196,9 @@ mod tests {
     #[test]
     fn long_names_are_cut_to_what_the_column_holds() {
         let long = "Liverpool St WAGN TOC Gaté";
-        let places = Places::new(&names(&[long]), &names(&[]), None);
+        let places = Locations::new(&names(&[long]), &names(&[]), None);
         let station = places.new_stations().next().expect("there is one");
         assert_eq!(station.name, "Liverpool St WAGN TOC Gat");
-        assert_eq!(places.id(Place::Station(long)), Some(1001));
+        assert_eq!(places.id(Location::Station(long)), Some(1001));
     }
 }

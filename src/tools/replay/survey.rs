@@ -3,7 +3,7 @@
 
 use super::{
     places::NAMES_MAX,
-    tap::{self, LineError, Place, TflTap, Ticket},
+    tap::{self, LineError, Location, TflTap, Ticket},
 };
 use csv::StringRecord;
 use rustc_hash::FxHashMap;
@@ -41,8 +41,8 @@ impl Survey {
             }
         };
         let (names, name) = match tap.place {
-            Place::Station(name) => (&mut self.stations, name),
-            Place::BusRoute(name) => (&mut self.bus_routes, name),
+            Location::Station(name) => (&mut self.stations, name),
+            Location::BusRoute(name) => (&mut self.bus_routes, name),
         };
         if !names.contains(name) {
             if names.len() == NAMES_MAX {

@@ -14,7 +14,7 @@ pub enum Ticket {
 
 /// Where a tap is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place<'a> {
+pub enum Location<'a> {
     Station(&'a str),
     BusRoute(&'a str),
 }
@@ -33,7 +33,7 @@ pub struct TflTap<'a> {
     pub minute: u32,
     pub card_id: i32,
     pub direction: Direction,
-    pub place: Place<'a>,
+    pub place: Location<'a>,
     /// Only known from the line that ends a journey.
     pub ticket: Option<Ticket>,
 }
@@ -95,7 +95,7 @@ pub fn read(fields: &StringRecord) -> Result<TflTap<'_>, LineError> {
         minute: day * 24 * 60 + minute_of_day(time).ok_or(LineError::Time)?,
         card_id: card.parse().ok().filter(|id| *id > 0).ok_or(LineError::Card)?,
         direction,
-        place: if event == "BUSTRIP" { Place::BusRoute(name) } else { Place::Station(name) },
+        place: if event == "BUSTRIP" { Location::BusRoute(name) } else { Location::Station(name) },
         ticket,
     })
 }
@@ -124,7 +124,7 @@ mod tests {
                 minute: 4 * 60 + 31,
                 card_id: 893_069,
                 direction: Direction::Entry,
-                place: Place::BusRoute("N15"),
+                place: Location::BusRoute("N15"),
                 ticket: Some(Ticket::Season),
             }),
         );
@@ -134,7 +134,7 @@ mod tests {
                 minute: 24 * 60 + 25 * 60 + 5,
                 card_id: 7,
                 direction: Direction::Entry,
-                place: Place::Station("WIMBLEDON TRAM"),
+                place: Location::Station("WIMBLEDON TRAM"),
                 ticket: None,
             }),
         );
@@ -144,7 +144,7 @@ mod tests {
                 minute: 6 * 24 * 60,
                 card_id: 8,
                 direction: Direction::Exit,
-                place: Place::Station("Osterley"),
+                place: Location::Station("Osterley"),
                 ticket: Some(Ticket::PayPerRide),
             }),
         );

@@ -1,7 +1,7 @@
 //! What payments over HTTP came to, counted. Pure.
 
 use super::tally::Failures;
-use crate::tools::client::{http::HttpAnswer, latency::Latency};
+use crate::tools::client::{http::HttpResponse, latency::Latency};
 use serde::Deserialize;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,7 +16,7 @@ pub(crate) struct Assessment {
 
 impl Assessment {
     /// Reads the answer; the error says why there is no decision in it.
-    pub(crate) fn of(answer: &HttpAnswer) -> Result<Assessment, String> {
+    pub(crate) fn of(answer: &HttpResponse) -> Result<Assessment, String> {
         if answer.status == 200 {
             return serde_json::from_slice(&answer.body)
                 .map_err(|error| format!("an answer that is no decision: {error}"));
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     fn answer(status: u16, body: &str) -> Result<Assessment, String> {
-        Assessment::of(&HttpAnswer { status, body: body.as_bytes().to_vec() })
+        Assessment::of(&HttpResponse { status, body: body.as_bytes().to_vec() })
     }
 
     #[test]

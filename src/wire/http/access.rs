@@ -5,10 +5,10 @@
 use super::{HttpContext, error::ApiError, schemas, volt_json};
 use crate::{
     config::ProxyConfig,
-    ports::client::Voucher,
+    ports::client::ClientIdentity,
     security::{
-        Caller, LoginRefusal, Origin, Proof, Security,
-        oidc::{Person, SignOnError},
+        Caller, LoginError, Origin, PasswordProof, Security,
+        oidc::{OidcUser, SignOnError},
         subject,
         verifier::PasswordHash,
     },
@@ -26,7 +26,7 @@ pub(super) const SESSION_COOKIE: &str = "tollgate_session";
 
 /// What a request takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Need {
+pub(super) enum Requirement {
     /// Nobody is asked who he is.
     Nothing,
     /// Whoever can't say is let through as nobody.
@@ -38,8 +38,8 @@ pub(super) enum Need {
     Change(Permission),
 }
 
-pub(super) fn need(method: &Method, path: &str) -> Need {
-    use {Need::*, Permission::*};
+pub(super) fn need(method: &Method, path: &str) -> Requirement {
+    use {Requirement::*, Permission::*};
     let is_read = matches!(*method, Method::GET | Method::HEAD);
     // The schema registry ignores trailing slashes.
     let path = if schemas::is_at(path) { path.trim_end_matches('/') } else { path };
@@ -143,12 +143,12 @@ pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
     lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
-fn is_proxy(proxy: &ProxyConfig, voucher: &Voucher) -> bool {
+fn is_proxy(proxy: &ProxyConfig, voucher: &ClientIdentity) -> bool {
     proxy.addresses.contains(&voucher.address.ip().to_canonical())
 }
 
 /// A trusted proxy has put its client last; what stands before that, the client may have made up.
-pub(super) fn origin(context: &HttpContext, headers: &HeaderMap, voucher: &Voucher) -> Origin {
+pub(super) fn origin(context: &HttpContext, headers: &HeaderMap, voucher: &ClientIdentity) -> Origin {
     let forwarded = || {
         let line = headers.get_all("x-forwarded-for").into_iter().next_back()?;
         line.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
@@ -162,7 +162,7 @@ pub(super) fn origin(context: &HttpContext, headers: &HeaderMap, voucher: &Vouch
 pub(super) async fn identify(
     context: &HttpContext,
     headers: &HeaderMap,
-    voucher: &Voucher,
+    voucher: &ClientIdentity,
 ) -> Result<Option<Caller>, ApiError> {
     let (security, proxy) = (&context.security, &context.config.security.proxy);
     let origin = origin(context, headers, voucher);
@@ -215,9 +215,9 @@ pub(super) async fn log_in(
     password: PasswordHash,
     origin: Origin,
 ) -> Result<Caller, ApiError> {
-    let outcome = security.log_in(user, Proof::Password(password), origin);
+    let outcome = security.log_in(user, PasswordProof::Password(password), origin);
     if outcome.is_err() {
-        LoginRefusal::delay().await;
+        LoginError::delay().await;
     }
     Ok(outcome?)
 }
@@ -225,12 +225,12 @@ pub(super) async fn log_in(
 /// Lets in whom the provider of single sign-on has named.
 pub(super) fn sign_on(
     security: &Arc<Security>,
-    person: Result<Person, SignOnError>,
+    person: Result<OidcUser, SignOnError>,
     origin: Origin,
     method: &str,
 ) -> Result<Caller, ApiError> {
     match person {
-        Ok(Person { name, groups }) => {
+        Ok(OidcUser { name, groups }) => {
             Ok(security.log_in_external(&name, groups.iter().map(String::as_str), origin, method)?)
         }
         Err(SignOnError::Refused(reason)) => Err(security.refuse("", origin, &reason).into()),
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn only_health_the_console_and_the_login_are_open_to_strangers() {
         let open = ENDPOINTS.iter().filter(|(method, path, _)| {
-            matches!(need(&method.to_uppercase().parse().unwrap(), path), Need::Nothing | Need::Nobody)
+            matches!(need(&method.to_uppercase().parse().unwrap(), path), Requirement::Nothing | Requirement::Nobody)
         });
         for (_, path, _) in open {
             let is_meant =
@@ -269,7 +269,7 @@ mod tests {
         for path in
             ["/api/v1/new", "/api/v1/health/x", "/api/v1/packs/p/erase", "/config", "/api/v1/admin/new"]
         {
-            assert_eq!(need(&Method::POST, path), Need::Change(Permission::Admin), "{path}");
+            assert_eq!(need(&Method::POST, path), Requirement::Change(Permission::Admin), "{path}");
         }
     }
 }

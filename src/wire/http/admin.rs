@@ -2,7 +2,7 @@
 //! `POST /api/v1/admin/accept-clock`: makes this node follow a jump of its system clock.
 
 use super::{AdminContext, error::ApiError};
-use crate::{calls::router::Refusal, node::snapshot_thread::SnapshotReport};
+use crate::{calls::router::AdmissionError, node::snapshot_thread::SnapshotReport};
 use axum::{Json, extract::State};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -37,7 +37,7 @@ pub(super) async fn snapshot(
     match taken.await {
         Ok(Ok(Ok(report))) => Ok(Json(report)),
         Ok(Ok(Err(error))) => Err(ApiError::internal(error)),
-        Ok(Err(_)) | Err(_) => Err(Refusal::Stopping.into()),
+        Ok(Err(_)) | Err(_) => Err(AdmissionError::Stopping.into()),
     }
 }
 
@@ -46,6 +46,6 @@ pub(super) async fn accept_clock(
 ) -> Result<Json<serde_json::Value>, ApiError> {
     let accepted =
         tokio::task::spawn_blocking(move || context.clock.accept(context.board.last_timestamp_us()));
-    let step_seconds = accepted.await.map_err(|_| Refusal::Stopping)?;
+    let step_seconds = accepted.await.map_err(|_| AdmissionError::Stopping)?;
     Ok(Json(serde_json::json!({ "step_seconds": step_seconds })))
 }

@@ -64,49 +64,49 @@ pub(super) fn ok(answer: &serde_json::Value) -> Result<Response, ApiError> {
 /// Who does something, by his own word. Only a node without users takes it.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
-pub(super) struct Person(pub(super) String);
+pub(super) struct Author(pub(super) String);
 
-impl TryFrom<String> for Person {
+impl TryFrom<String> for Author {
     type Error = &'static str;
 
-    fn try_from(name: String) -> Result<Person, &'static str> {
+    fn try_from(name: String) -> Result<Author, &'static str> {
         let name = name.trim();
         (1..=128)
             .contains(&name.len())
-            .then(|| Person(name.to_string()))
+            .then(|| Author(name.to_string()))
             .ok_or("a name has from 1 to 128 bytes")
     }
 }
 
 /// The user who has logged in, or else whom the request names.
-pub(super) fn author_of(caller: &Caller, claim: Option<Person>) -> Option<String> {
+pub(super) fn author_of(caller: &Caller, claim: Option<Author>) -> Option<String> {
     caller.author(claim.map(|person| person.0))
 }
 
 /// `7d`, in microseconds.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
-pub(super) struct Length(pub(super) i64);
+pub(super) struct DurationArg(pub(super) i64);
 
-impl TryFrom<String> for Length {
+impl TryFrom<String> for DurationArg {
     type Error = String;
 
-    fn try_from(text: String) -> Result<Length, String> {
-        length_us(&text).map(Length)
+    fn try_from(text: String) -> Result<DurationArg, String> {
+        length_us(&text).map(DurationArg)
     }
 }
 
 /// In microseconds since 1970.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
-pub(super) struct Moment(pub(super) i64);
+pub(super) struct TimestampArg(pub(super) i64);
 
-impl TryFrom<String> for Moment {
+impl TryFrom<String> for TimestampArg {
     type Error = String;
 
-    fn try_from(text: String) -> Result<Moment, String> {
+    fn try_from(text: String) -> Result<TimestampArg, String> {
         parse_moment(text.trim())
-            .map(Moment)
+            .map(TimestampArg)
             .ok_or_else(|| format!("'{text}' is no time: 2026-03-02 10:00:00"))
     }
 }

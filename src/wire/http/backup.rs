@@ -69,7 +69,7 @@ pub(super) async fn send(
     });
     let source = match opened.await {
         Ok(source) => source.map_err(|error| ApiError::internal(format!("{error:#}")))?,
-        Err(_) => return Err(crate::calls::router::Refusal::Stopping.into()),
+        Err(_) => return Err(crate::calls::router::AdmissionError::Stopping.into()),
     };
     let (sender, chunks) = mpsc::channel(limits::BACKUP_CHUNKS_WAITING_MAX);
     let work = move || {

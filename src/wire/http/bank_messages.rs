@@ -4,10 +4,10 @@
 use super::{
     HttpContext, budget, call,
     error::ApiError,
-    policies::{self, Answer, PAST_DEADLINE, ReplyShape},
+    policies::{self, PolicyResponse, PAST_DEADLINE, ReplyShape},
 };
 use crate::{
-    calls::{router::Refusal, single::OneCall},
+    calls::{router::AdmissionError, single::SingleCall},
     os::clock,
 };
 use axum::http::{StatusCode, Uri};
@@ -32,7 +32,7 @@ pub(super) async fn decide(
     (procedure, policy): (ProcedureId, &Arc<Policy>),
     body: &[u8],
     deadline: Option<Instant>,
-) -> Result<Answer, ApiError> {
+) -> Result<PolicyResponse, ApiError> {
     let door = policy.trigger.http.as_ref().expect("it was found by its path");
     let message = door.format.read(body, &door.inputs, &policy.event.parameters);
     let message = message.map_err(|error| policies::unreadable(policy, error))?;
@@ -41,17 +41,17 @@ pub(super) async fn decide(
         body.len() + message.events.iter().map(|event| 3 * event.len() + CALL_BYTES).sum::<usize>(),
     )?;
     let events =
-        message.events_for(policy, context.router.token_key(), clock::wall_us()).map_err(Refusal::from)?;
+        message.events_for(policy, context.router.token_key(), clock::wall_us()).map_err(AdmissionError::from)?;
     let mut rows = Vec::new();
     for event in &events {
         let fallback = decide::fallback_answer(policy, event, clock::wall_us(), PAST_DEADLINE);
-        rows.push((policy.clone(), fallback.map_err(Refusal::from)?));
+        rows.push((policy.clone(), fallback.map_err(AdmissionError::from)?));
     }
     let (procedure, mut calls) = (context.router.admit_id(procedure)?, Vec::new());
     let patience =
         || deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
     for parameters in events {
-        let call = OneCall { procedure, parameters, destination: None, identity: None };
+        let call = SingleCall { procedure, parameters, destination: None, identity: None };
         calls.push(call::submit(context, call, patience()).await?);
     }
     let mut status = StatusCode::OK;
@@ -72,7 +72,7 @@ pub(super) async fn decide(
     let answer = message.answer(door, &rows, clock::wall_us());
     let is_silent = answer.is_empty() && status == StatusCode::OK;
     let status = if is_silent { StatusCode::NO_CONTENT } else { status };
-    Ok(Answer {
+    Ok(PolicyResponse {
         status,
         media_type: (!is_silent).then(|| door.format.media_type()),
         body: answer,

@@ -8,7 +8,7 @@ use crate::{
     limits,
     memory_pool::{MemoryPool, OutOfMemory, Reservation},
     offload,
-    ports::{disconnect::Disconnect, port::Place},
+    ports::{disconnect::Disconnect, port::ConnectionSlot},
 };
 use axum::{
     body::{Body, HttpBody},
@@ -35,7 +35,7 @@ tokio::task_local! {
 /// The resources of one request.
 pub(super) struct Budget {
     pool: MemoryPool,
-    place: Arc<Place>,
+    place: Arc<ConnectionSlot>,
     disconnect: Disconnect,
     request: Reservation,
     response: Reservation,
@@ -48,7 +48,7 @@ impl Budget {
     /// Creates the budget of a request that is not authenticated yet.
     pub(super) fn new(
         pool: &MemoryPool,
-        place: Arc<Place>,
+        place: Arc<ConnectionSlot>,
         disconnect: Disconnect,
         is_read_only: bool,
     ) -> Budget {

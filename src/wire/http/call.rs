@@ -8,8 +8,8 @@ use super::{
 use crate::{
     calls::{
         CallError,
-        router::Refusal,
-        single::{self, OneCall, Pending},
+        router::AdmissionError,
+        single::{self, SingleCall, Pending},
     },
     limits, offload,
 };
@@ -57,19 +57,19 @@ pub(super) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, ApiError
 }
 
 /// Runs the call. Waits a bounded time for room in the executor's queue, then as long as the call takes.
-pub(super) async fn run(context: &Arc<HttpContext>, call: OneCall<'_>) -> Result<Reply, CallError> {
+pub(super) async fn run(context: &Arc<HttpContext>, call: SingleCall<'_>) -> Result<Reply, CallError> {
     reply(submit(context, call, Duration::MAX).await?).await
 }
 
 /// Hands the call to its executor. Waits a bounded time for room in its queue, and no longer than `patience`.
 pub(super) async fn submit(
     context: &HttpContext,
-    call: OneCall<'_>,
+    call: SingleCall<'_>,
     patience: Duration,
-) -> Result<Pending, Refusal> {
+) -> Result<Pending, AdmissionError> {
     let longest = patience.min(Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS));
     let submitted = tokio::time::timeout(longest, call.submit(&context.router, &context.latency)).await;
-    submitted.unwrap_or(Err(Refusal::Busy))
+    submitted.unwrap_or(Err(AdmissionError::Busy))
 }
 
 pub(super) async fn reply(pending: Pending) -> Result<Reply, CallError> {

@@ -2,7 +2,7 @@
 
 use super::{
     HttpContext,
-    arguments::{JsonBody, Length, Moment, Options, Person, author_of, ok},
+    arguments::{JsonBody, DurationArg, TimestampArg, Options, Author, author_of, ok},
     decisions::masked_for,
     error::ApiError,
     procedures,
@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
 use tollgate_procedures::{
-    own_call::OwnCall,
+    own_call::SystemCall,
     rights::Permission,
     rules::{
         Policy, PolicyName,
@@ -61,14 +61,14 @@ async fn overview(State(context): Node) -> Result<Response, ApiError> {
     ok(&casework)
 }
 
-async fn answer(State(context): Node, call: impl OwnCall<Answer = Json>) -> Result<Response, ApiError> {
+async fn answer(State(context): Node, call: impl SystemCall<Answer = Json>) -> Result<Response, ApiError> {
     ok(&own::call(&context.router, None, call).await?)
 }
 
 async fn answer_about_reviews(
     State(context): Node,
     caller: &Caller,
-    call: impl OwnCall<Answer = Json>,
+    call: impl SystemCall<Answer = Json>,
 ) -> Result<Response, ApiError> {
     let reviews = own::call(&context.router, None, call).await?;
     ok(&masked_for(&context, &context.router.registry(), caller, reviews, "reviews").await?)
@@ -78,7 +78,7 @@ async fn answer_about_ledger(
     State(context): Node,
     caller: &Caller,
     pack: &str,
-    call: impl OwnCall<Answer = Json>,
+    call: impl SystemCall<Answer = Json>,
 ) -> Result<Response, ApiError> {
     let entries = own::call(&context.router, None, call).await?;
     let writes = |policy: &Policy| policy.id.pack.eq_ignore_ascii_case(pack);
@@ -87,7 +87,7 @@ async fn answer_about_ledger(
     ok(&caller.view_of(mask, entries, "the reasons of a ledger's entries"))
 }
 
-async fn answer_about_holding<C: OwnCall<Answer = Json>>(
+async fn answer_about_holding<C: SystemCall<Answer = Json>>(
     node: Node,
     caller: &Caller,
     holding: Holding,
@@ -138,9 +138,9 @@ async fn statement(
 #[serde(deny_unknown_fields)]
 struct Entry {
     points: Option<NonZeroU32>,
-    lasts: Option<Length>,
+    lasts: Option<DurationArg>,
     reason: Option<String>,
-    author: Option<Person>,
+    author: Option<Author>,
 }
 
 async fn give(
@@ -162,7 +162,7 @@ async fn give(
 struct Dispute {
     entry: Option<String>,
     reason: Option<String>,
-    author: Option<Person>,
+    author: Option<Author>,
 }
 
 async fn dispute(
@@ -183,9 +183,9 @@ struct Suppression {
     holder: String,
     #[serde(default)]
     rules: Vec<String>,
-    lasts: Length,
+    lasts: DurationArg,
     reason: Option<String>,
-    author: Option<Person>,
+    author: Option<Author>,
 }
 
 #[derive(Deserialize)]
@@ -210,7 +210,7 @@ async fn suppress(
     Path(policy): Path<PolicyName>,
     JsonBody(wanted): JsonBody<Suppression>,
 ) -> Result<Response, ApiError> {
-    let Suppression { holder, mut rules, lasts: Length(lasts_us), reason, author } = wanted;
+    let Suppression { holder, mut rules, lasts: DurationArg(lasts_us), reason, author } = wanted;
     let registry = node.router.registry();
     if let Ok(known) = registry.policies().find(&policy)
         && known
@@ -265,7 +265,7 @@ async fn label(
 #[serde(deny_unknown_fields)]
 struct Page {
     state: Option<ReviewState>,
-    after: Option<Moment>,
+    after: Option<TimestampArg>,
 }
 
 async fn reviews(
@@ -283,7 +283,7 @@ async fn reviews(
 struct Review {
     id: Option<String>,
     state: ReviewState,
-    reviewer: Option<Person>,
+    reviewer: Option<Author>,
     verdict: Option<String>,
     note: Option<String>,
 }

@@ -3,7 +3,7 @@
 
 use super::{AdminContext, body, error::ApiError};
 use crate::{
-    calls::router::Refusal,
+    calls::router::AdmissionError,
     peers::{cluster::Cluster, report::ClusterReport},
 };
 use axum::{
@@ -15,7 +15,7 @@ use axum::{
 };
 use serde::Deserialize;
 use std::{sync::Arc, time::Duration};
-use tollgate_cluster::consensus::{ChangeRefusal, Consensus, TICK_MS};
+use tollgate_cluster::consensus::{MembershipError, Consensus, TICK_MS};
 
 type Answer = Result<Json<ClusterReport>, ApiError>;
 
@@ -49,7 +49,7 @@ async fn transfer(context: State<Arc<AdminContext>>, body: Body) -> Answer {
         // It goes on when whoever asked is gone.
         tokio::spawn(async move { cluster.hand_over(wanted).await })
             .await
-            .map_err(|_| Refusal::Stopping)??;
+            .map_err(|_| AdmissionError::Stopping)??;
     }
     show(context).await
 }
@@ -66,7 +66,7 @@ async fn remove(context: State<Arc<AdminContext>>, body: Body) -> Answer {
 
 async fn drain(context: State<Arc<AdminContext>>) -> Answer {
     let cluster = cluster(&context)?;
-    tokio::spawn(async move { cluster.drain().await }).await.map_err(|_| Refusal::Stopping)??;
+    tokio::spawn(async move { cluster.drain().await }).await.map_err(|_| AdmissionError::Stopping)??;
     show(context).await
 }
 
@@ -92,10 +92,10 @@ async fn named_member(cluster: &Cluster, body: Body) -> Result<Option<u64>, ApiE
     found.map(|node| Some(node.member)).ok_or_else(unknown)
 }
 
-impl From<ChangeRefusal> for ApiError {
-    fn from(refusal: ChangeRefusal) -> ApiError {
+impl From<MembershipError> for ApiError {
+    fn from(refusal: MembershipError) -> ApiError {
         match refusal {
-            ChangeRefusal::NotLeader | ChangeRefusal::Busy => {
+            MembershipError::NotLeader | MembershipError::Busy => {
                 ApiError::unavailable("busy", refusal.to_string())
             }
             _ => ApiError::new(StatusCode::CONFLICT, "refused", refusal.to_string()),

@@ -5,16 +5,16 @@ use super::{
     budget::Budget,
     error::ApiError,
     handlers::Handlers,
-    pages::{self, Pages},
+    pages::{self, OriginPolicy},
     relay::{self, Relay},
 };
 use crate::{
     limits,
     memory_pool::{MemoryPool, Reservation},
     ports::{
-        client::{Client, Voucher},
+        client::{Client, ClientIdentity},
         disconnect::Disconnect,
-        port::{Farewells, Place, Port, Reason, UnderWay},
+        port::{RejectMessages, ConnectionSlot, Port, Reason, InFlight},
     },
     tls::Stream,
 };
@@ -42,7 +42,7 @@ use tokio::{
 
 /// What a request goes through, in this order.
 pub(super) struct Service {
-    pub(super) pages: Pages,
+    pub(super) pages: OriginPolicy,
     pub(super) memory_pool: MemoryPool,
     /// In a cluster.
     pub(super) relay: Option<Arc<Relay>>,
@@ -50,7 +50,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    async fn answer(&self, request: Request, voucher: &Voucher) -> Response {
+    async fn answer(&self, request: Request, voucher: &ClientIdentity) -> Response {
         let next = |request| async {
             match &self.relay {
                 Some(relay) => {
@@ -66,7 +66,7 @@ impl Service {
 
 /// Accepts connections until the task is ended.
 pub(super) async fn accept(listener: TcpListener, service: Arc<Service>, port: Arc<Port>) {
-    let farewells = Farewells {
+    let farewells = RejectMessages {
         no_place: farewell("503 Service Unavailable\r\nRetry-After: 1", "busy", FULL),
         no_tls: farewell(
             "400 Bad Request",
@@ -139,7 +139,7 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
 /// time to time.
 struct Guarded {
     stream: Stream,
-    place: Arc<Place>,
+    place: Arc<ConnectionSlot>,
     /// Until when the head that is being read has to be there.
     head_end: Option<Pin<Box<Sleep>>>,
     /// Some of it is.
@@ -147,7 +147,7 @@ struct Guarded {
     /// The place's last call when that was noted: a later one means that the head was whole.
     after_us: u64,
     /// Set while a write waits; its connection does not give way meanwhile.
-    stalled: Option<(Pin<Box<Sleep>>, UnderWay)>,
+    stalled: Option<(Pin<Box<Sleep>>, InFlight)>,
     pool: MemoryPool,
     /// The memory of hyper's read buffer, which grows with the largest request on the connection.
     buffer_memory: Reservation,
@@ -160,7 +160,7 @@ fn sleep_ms(ms: u64) -> Pin<Box<Sleep>> {
 }
 
 impl Guarded {
-    fn new(stream: Stream, place: Arc<Place>, pool: MemoryPool) -> Guarded {
+    fn new(stream: Stream, place: Arc<ConnectionSlot>, pool: MemoryPool) -> Guarded {
         Guarded {
             stream,
             place,

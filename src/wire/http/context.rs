@@ -15,7 +15,7 @@ use crate::{
     security::Security,
     sql::SqlService,
     status::{
-        consumer_lag::ConsumerLagSource, former_packs::FormerExposures, identity::NodeIdentity,
+        consumer_lag::ConsumerLagSource, former_packs::HistoricalExposures, identity::NodeIdentity,
         node_status::StatusSource,
     },
     traces::Tracer,
@@ -39,7 +39,7 @@ pub(crate) struct HttpContext {
     pub(crate) schemas: Arc<Schemas>,
     pub(crate) sql: Arc<SqlService>,
     pub(crate) rules: Arc<RulesService>,
-    pub(crate) former_exposures: FormerExposures,
+    pub(crate) former_exposures: HistoricalExposures,
 }
 
 /// The components behind the endpoints for monitoring, backups and cluster administration.

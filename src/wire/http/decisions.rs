@@ -8,7 +8,7 @@ use super::{
     error::ApiError,
     histories,
 };
-use crate::{calls::own::Calls, os::clock, security::Caller, status::former_packs};
+use crate::{calls::own::SystemCalls, os::clock, security::Caller, status::former_packs};
 use axum::{
     extract::{Extension, Path, State},
     response::Response,
@@ -34,7 +34,7 @@ use tollgate_procedures::{
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct DecisionFilter {
     limit: Option<usize>,
     /// The cursor of an answer before: only what came since.
     after: Option<i64>,
@@ -57,7 +57,7 @@ const LOOKED_AT_MAX: usize = 20_000;
 pub(super) async fn list(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
-    Options(wanted): Options<Wanted>,
+    Options(wanted): Options<DecisionFilter>,
 ) -> Result<Response, ApiError> {
     // A filter may decode thousands of decisions.
     budget::offload_handler().await;
@@ -126,7 +126,7 @@ pub(super) fn outcomes_of(words: Option<&str>) -> Result<Vec<Outcome>, ApiError>
     words.split(',').map(outcome).collect()
 }
 
-impl Wanted {
+impl DecisionFilter {
     fn passes(&self, summary: &Map<String, Json>) -> bool {
         let is = |member: &str, wanted: &Option<String>| {
             wanted.as_ref().is_none_or(|wanted| summary[member].as_str() == Some(wanted))
@@ -160,7 +160,7 @@ struct Page {
 
 /// The newest ones before a moment.
 async fn page_before(context: &HttpContext, before_us: i64, limit: usize) -> Result<Page, ApiError> {
-    let mut calls = Calls::new(&context.router);
+    let mut calls = SystemCalls::new(&context.router);
     let wanted = DecisionsLatest { before_us, limit: limit as i64 };
     let places = (0..context.router.ring().partitions()).map(|partition| calls.add(Some(partition), &wanted));
     let places = places.collect::<Result<Vec<_>, _>>()?;
@@ -291,7 +291,7 @@ async fn find(context: &HttpContext, registry: &Registry, text: &str) -> Result<
     );
     ids.sort_unstable();
     ids.dedup();
-    let mut calls = Calls::new(&context.router);
+    let mut calls = SystemCalls::new(&context.router);
     let mut places = Vec::new();
     for partition in 0..context.router.ring().partitions() {
         for id in &ids {

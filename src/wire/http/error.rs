@@ -1,9 +1,9 @@
 //! What goes wrong, in the form every error has over HTTP: `{"error":{"code","message","parameter"}}`.
 
 use crate::{
-    calls::{CallError, router::Refusal},
+    calls::{CallError, router::AdmissionError},
     memory_pool::OutOfMemory,
-    security::{ChangeError, Denial, LoginRefusal, accounts::AccountsRefusal},
+    security::{ChangeError, PermissionDenied, LoginError, accounts::AccountsError},
 };
 use axum::{
     http::{HeaderValue, StatusCode, header},
@@ -115,19 +115,19 @@ impl From<OutOfMemory> for ApiError {
     }
 }
 
-impl From<Denial> for ApiError {
-    fn from(denial: Denial) -> ApiError {
+impl From<PermissionDenied> for ApiError {
+    fn from(denial: PermissionDenied) -> ApiError {
         ApiError::new(StatusCode::FORBIDDEN, "forbidden", denial.to_string())
     }
 }
 
-impl From<LoginRefusal> for ApiError {
-    fn from(refusal: LoginRefusal) -> ApiError {
+impl From<LoginError> for ApiError {
+    fn from(refusal: LoginError) -> ApiError {
         let text = refusal.to_string();
         match refusal {
-            LoginRefusal::Credentials => ApiError::new(StatusCode::UNAUTHORIZED, "login_refused", text),
-            LoginRefusal::Other(_) => ApiError::new(StatusCode::UNAUTHORIZED, "login_required", text),
-            LoginRefusal::LockedOut(left) => ApiError {
+            LoginError::Credentials => ApiError::new(StatusCode::UNAUTHORIZED, "login_refused", text),
+            LoginError::Other(_) => ApiError::new(StatusCode::UNAUTHORIZED, "login_required", text),
+            LoginError::LockedOut(left) => ApiError {
                 retry_after_s: Some(left.as_secs() + 1),
                 ..ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too_many_attempts", text)
             },
@@ -135,12 +135,12 @@ impl From<LoginRefusal> for ApiError {
     }
 }
 
-impl From<AccountsRefusal> for ApiError {
-    fn from(refusal: AccountsRefusal) -> ApiError {
+impl From<AccountsError> for ApiError {
+    fn from(refusal: AccountsError) -> ApiError {
         match refusal {
-            AccountsRefusal::Invalid(field, reason) => ApiError::parameter(field, reason),
-            AccountsRefusal::Unknown(text) => ApiError::not_found(text),
-            AccountsRefusal::Conflict(text) => ApiError::new(StatusCode::CONFLICT, "refused", text),
+            AccountsError::Invalid(field, reason) => ApiError::parameter(field, reason),
+            AccountsError::Unknown(text) => ApiError::not_found(text),
+            AccountsError::Conflict(text) => ApiError::new(StatusCode::CONFLICT, "refused", text),
         }
     }
 }
@@ -164,11 +164,11 @@ impl From<CallError> for ApiError {
     }
 }
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> ApiError {
+impl From<AdmissionError> for ApiError {
+    fn from(refusal: AdmissionError) -> ApiError {
         let text = refusal.to_string();
         match refusal {
-            Refusal::UnknownProcedure { name, hint } => {
+            AdmissionError::UnknownProcedure { name, hint } => {
                 let text = match name.starts_with('@') {
                     true => format!(
                         "{name} is not called here: system procedures are at /api/1.0/?Procedure={name}"
@@ -177,24 +177,24 @@ impl From<Refusal> for ApiError {
                 };
                 ApiError::new(StatusCode::NOT_FOUND, "unknown_procedure", text)
             }
-            Refusal::DeclaredOnly(text) => ApiError::new(StatusCode::NOT_FOUND, "unknown_procedure", text),
-            Refusal::Parameter(ParameterError::Value { name, reason, .. }) => {
+            AdmissionError::DeclaredOnly(text) => ApiError::new(StatusCode::NOT_FOUND, "unknown_procedure", text),
+            AdmissionError::Parameter(ParameterError::Value { name, reason, .. }) => {
                 ApiError::parameter(&name, reason)
             }
-            Refusal::Parameter(_) => {
+            AdmissionError::Parameter(_) => {
                 ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter", text)
             }
-            Refusal::NeedsDestination(name) => {
+            AdmissionError::NeedsDestination(name) => {
                 let text = format!("{name} runs in the partition that is named: add ?partition=N");
                 ApiError::parameter("partition", text)
             }
-            Refusal::NoSuchPartition(_) => ApiError::parameter("partition", text),
-            Refusal::WritesRefused(reason) => {
+            AdmissionError::NoSuchPartition(_) => ApiError::parameter("partition", text),
+            AdmissionError::WritesRefused(reason) => {
                 ApiError::unavailable("writes_refused", format!("writes are refused for now: {reason}"))
             }
-            Refusal::NoLeader(_) => ApiError::unavailable("unavailable", text),
-            Refusal::Busy => ApiError::unavailable("busy", text),
-            Refusal::Stopping => ApiError::unavailable("stopping", text),
+            AdmissionError::NoLeader(_) => ApiError::unavailable("unavailable", text),
+            AdmissionError::Busy => ApiError::unavailable("busy", text),
+            AdmissionError::Stopping => ApiError::unavailable("stopping", text),
         }
     }
 }
@@ -232,7 +232,7 @@ impl IntoResponse for ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tollgate_engine::failure::WrongParameter;
+    use tollgate_engine::failure::InvalidParameter;
 
     #[test]
     fn each_kind_of_failure_has_its_status_and_code() {
@@ -244,7 +244,7 @@ mod tests {
         };
         let aborted = Failure::new(FailureKind::Aborted, "no such card");
         check(aborted, (409, "aborted", "no such card", None));
-        let parameter = Some(WrongParameter { name: "card_id".to_string(), position: 0 });
+        let parameter = Some(InvalidParameter { name: "card_id".to_string(), position: 0 });
         let wrong = Failure { parameter, ..Failure::new(FailureKind::Parameter, "must not be NULL") };
         check(wrong, (422, "invalid_parameter", "must not be NULL", Some("card_id")));
         let text = "CARDS already has a row with this key: PK";

@@ -7,10 +7,10 @@ use serde::Serialize;
 use std::sync::Arc;
 
 #[derive(Serialize)]
-pub(super) struct Shown {
+pub(super) struct ExportList {
     exports: Vec<PartitionExportStatus>,
 }
 
-pub(super) async fn show(State(context): State<Arc<AdminContext>>) -> Json<Shown> {
-    Json(Shown { exports: context.status.exports.status(&context.status.high_watermarks) })
+pub(super) async fn show(State(context): State<Arc<AdminContext>>) -> Json<ExportList> {
+    Json(ExportList { exports: context.status.exports.status(&context.status.high_watermarks) })
 }

@@ -3,12 +3,12 @@
 
 use super::{
     HttpContext,
-    access::{self, Action, Need},
+    access::{self, Action, Requirement},
     body, budget,
     error::ApiError,
     policies, revocation, schemas, spans,
 };
-use crate::{limits, os::clock, ports::client::Voucher, security::Caller};
+use crate::{limits, os::clock, ports::client::ClientIdentity, security::Caller};
 use axum::{
     Router,
     extract::Request,
@@ -31,7 +31,7 @@ impl Handlers {
     }
 
     /// The paths of policies come and go with deployments, so they are none of the routes.
-    pub(super) async fn answer(&self, request: Request, voucher: &Voucher) -> Response {
+    pub(super) async fn answer(&self, request: Request, voucher: &ClientIdentity) -> Response {
         let (challenge, is_registry) =
             (access::challenge(request.headers()), schemas::is_at(request.uri().path()));
         let tracer = self.context.tracer.as_deref();
@@ -55,17 +55,17 @@ impl Handlers {
 
     /// Charges a large body to the main pool if its sender has valid credentials. A cluster node buffers the
     /// body before the leader authenticates the request, which still decides whether it is served.
-    pub(super) async fn select_memory_allowance(&self, request: Request, voucher: &Voucher) -> Request {
+    pub(super) async fn select_memory_allowance(&self, request: Request, voucher: &ClientIdentity) -> Request {
         let (head, body) = request.into_parts();
         if self.context.security.is_open() {
             budget::set_authenticated();
         } else if body::length_max(&body) > limits::GUARANTEED_REQUEST_BYTES / 2 {
-            let _ = self.caller(Need::Nobody, &head.headers, voucher).await;
+            let _ = self.caller(Requirement::Nobody, &head.headers, voucher).await;
         }
         Request::from_parts(head, body)
     }
 
-    async fn caller(&self, need: Need, headers: &HeaderMap, voucher: &Voucher) -> Result<Caller, ApiError> {
+    async fn caller(&self, need: Requirement, headers: &HeaderMap, voucher: &ClientIdentity) -> Result<Caller, ApiError> {
         let caller = self.authenticate(need, headers, voucher).await?;
         if caller.is_admitted() {
             budget::set_authenticated();
@@ -75,18 +75,18 @@ impl Handlers {
 
     async fn authenticate(
         &self,
-        need: Need,
+        need: Requirement,
         headers: &HeaderMap,
-        voucher: &Voucher,
+        voucher: &ClientIdentity,
     ) -> Result<Caller, ApiError> {
         let (security, origin) = (&self.context.security, access::origin(&self.context, headers, voucher));
-        if need == Need::Nothing || security.is_open() {
+        if need == Requirement::Nothing || security.is_open() {
             return Ok(security.anonymous(origin));
         }
         match Box::pin(access::identify(&self.context, headers, voucher)).await {
             Ok(Some(caller)) => Ok(caller),
             // A cookie that has ended must not keep its browser from the login.
-            Ok(None) | Err(_) if need == Need::Nobody && !headers.contains_key(header::AUTHORIZATION) => {
+            Ok(None) | Err(_) if need == Requirement::Nobody && !headers.contains_key(header::AUTHORIZATION) => {
                 Ok(security.anonymous(origin))
             }
             Ok(None) => Err(access::login_required(security, origin)),
@@ -94,8 +94,8 @@ impl Handlers {
         }
     }
 
-    async fn decide(&self, request: Request, voucher: &Voucher) -> Result<Response, ApiError> {
-        let mut caller = self.caller(Need::Login, request.headers(), voucher).await?;
+    async fn decide(&self, request: Request, voucher: &ClientIdentity) -> Result<Response, ApiError> {
+        let mut caller = self.caller(Requirement::Login, request.headers(), voucher).await?;
         let (began, (head, body)) = (clock::now(), request.into_parts());
         let policy = policies::policy_for(&self.context, &head)?;
         let body = body::read(body).await?;
@@ -103,16 +103,16 @@ impl Handlers {
         Ok(policies::decide(&self.context, &caller, policy, &head, &body, began).await?.into_response())
     }
 
-    async fn route(&self, mut request: Request, voucher: &Voucher) -> Result<Response, ApiError> {
+    async fn route(&self, mut request: Request, voucher: &ClientIdentity) -> Result<Response, ApiError> {
         let need = access::need(request.method(), request.uri().path());
         let caller = self.caller(need, request.headers(), voucher).await?;
         let action = Action { context: &self.context, method: request.method(), path: request.uri().path() };
-        if let Need::Read(permission) | Need::Change(permission) = need {
+        if let Requirement::Read(permission) | Requirement::Change(permission) = need {
             caller.require(permission, &action)?;
         }
-        let record = matches!(need, Need::Change(_)).then(|| caller.begin_change(action.to_string()));
+        let record = matches!(need, Requirement::Change(_)).then(|| caller.begin_change(action.to_string()));
         request.extensions_mut().insert(caller.clone());
-        let is_read = request.method().is_safe() && matches!(need, Need::Login | Need::Read(_));
+        let is_read = request.method().is_safe() && matches!(need, Requirement::Login | Requirement::Read(_));
         let response = self.routes.call(revocation::guard_request(request, &caller)).await.into_response();
         if let Some(record) = record {
             record.finish(response.status().is_success()).await;

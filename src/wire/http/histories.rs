@@ -3,12 +3,12 @@
 
 use super::{
     HttpContext,
-    arguments::{Moment, Options, ok},
+    arguments::{TimestampArg, Options, ok},
     decisions::{masked_for, outcomes_of},
     error::ApiError,
 };
 use crate::{
-    calls::own::{self, Calls},
+    calls::own::{self, SystemCalls},
     os::clock,
     security::Caller,
 };
@@ -21,7 +21,7 @@ use serde_json::{Map, Value as Json, json};
 use std::{cmp::Reverse, sync::Arc};
 use tollgate_procedures::{
     Registry,
-    own_call::OwnCall,
+    own_call::SystemCall,
     rules::{
         Policy,
         decisions::DECISIONS_MAX,
@@ -34,12 +34,12 @@ use tollgate_procedures::{
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct HistoryFilter {
     /// What policies call the entity: `card`.
     kind: Option<String>,
     policy: Option<String>,
     outcome: Option<String>,
-    before: Option<Moment>,
+    before: Option<TimestampArg>,
     limit: Option<usize>,
 }
 
@@ -61,7 +61,7 @@ pub(super) async fn show(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(key): Path<String>,
-    Options(wanted): Options<Wanted>,
+    Options(wanted): Options<HistoryFilter>,
 ) -> Result<Response, ApiError> {
     let page = Page {
         before_us: wanted.before.map_or(i64::MAX, |before| before.0),
@@ -139,8 +139,8 @@ fn join(mut all: EntityHistory, one: EntityHistory) -> EntityHistory {
     EntityHistory { row: all.row.or(one.row), rest_us: all.rest_us.max(one.rest_us), ..all }
 }
 
-async fn everywhere<C: OwnCall>(context: &HttpContext, call: &C) -> Result<Vec<C::Answer>, ApiError> {
-    let mut calls = Calls::new(&context.router);
+async fn everywhere<C: SystemCall>(context: &HttpContext, call: &C) -> Result<Vec<C::Answer>, ApiError> {
+    let mut calls = SystemCalls::new(&context.router);
     let places = (0..context.router.ring().partitions()).map(|partition| calls.add(Some(partition), call));
     let places = places.collect::<Result<Vec<_>, _>>()?;
     let mut answers = calls.run().await?;

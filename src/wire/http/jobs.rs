@@ -4,14 +4,14 @@
 use super::{
     HttpContext,
     admin::OneAtATime,
-    arguments::{JsonBody, Moment},
+    arguments::{JsonBody, TimestampArg},
     backup::Chunks,
     error::ApiError,
     packs::{Files, candidate, known},
 };
 use crate::{
     os::clock,
-    rules::jobs::{Erasure, Job, News},
+    rules::jobs::{Erasure, Job, JobEvent},
     security::Caller,
 };
 use axum::{
@@ -42,7 +42,7 @@ pub(super) fn routes(context: &Arc<HttpContext>) -> Router {
         .with_state((context.clone(), OneAtATime::default()))
 }
 
-fn period(since: Option<Moment>, until: Option<Moment>) -> Period {
+fn period(since: Option<TimestampArg>, until: Option<TimestampArg>) -> Period {
     since.map_or(i64::MIN, |since| since.0)..until.map_or(i64::MAX, |until| until.0)
 }
 
@@ -53,8 +53,8 @@ struct Backtest {
     files: Files,
     #[serde(default)]
     reinstate: bool,
-    since: Option<Moment>,
-    until: Option<Moment>,
+    since: Option<TimestampArg>,
+    until: Option<TimestampArg>,
 }
 
 async fn backtest(
@@ -73,8 +73,8 @@ async fn backtest(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Report {
-    since: Option<Moment>,
-    until: Option<Moment>,
+    since: Option<TimestampArg>,
+    until: Option<TimestampArg>,
 }
 
 async fn report(
@@ -123,7 +123,7 @@ async fn answer(
     });
     let mut news = job.map_err(|error| ApiError::internal(format!("no thread could be started: {error}")))?;
     let mut next = timeout(SILENCE_MAX / 10, news.recv()).await;
-    if let Ok(Some(News::End(Err(error)))) = &next {
+    if let Ok(Some(JobEvent::End(Err(error)))) = &next {
         return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", format!("{error:#}")));
     }
     let (lines, body) = mpsc::channel(1);
@@ -138,11 +138,11 @@ async fn answer(
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::new(Chunks(body))).into_response())
 }
 
-fn line(news: News) -> String {
+fn line(news: JobEvent) -> String {
     let json = match news {
-        News::Progress { what, done, of } => json!({ "progress": what, "done": done, "of": of }),
-        News::End(Ok(result)) => result,
-        News::End(Err(error)) => {
+        JobEvent::Progress { what, done, of } => json!({ "progress": what, "done": done, "of": of }),
+        JobEvent::End(Ok(result)) => result,
+        JobEvent::End(Err(error)) => {
             json!({ "error": { "code": "job_failed", "message": format!("{error:#}") } })
         }
     };

@@ -13,10 +13,10 @@ use super::{
     sql::{Statements, run},
 };
 use crate::{
-    format::result_text::{JsonResult, TimeForm},
+    format::result_text::{JsonResult, TimeFormat},
     limits::{MCP_RESULT_BYTES_MAX, MCP_RESULT_ROWS_MAX},
     security::Caller,
-    sql::Answer,
+    sql::StatementResult,
 };
 use axum::{
     Extension,
@@ -201,8 +201,8 @@ async fn query(context: &Arc<HttpContext>, caller: &Caller, arguments: &Json) ->
     (statements.read_only, statements.allow_stale) = (true, true);
     let answers = run(context, caller, statements, MaxAge::default()).await.map_err(|error| error.message)?;
     // To free a million rows takes too long for the net thread.
-    let shorten = move || match <[Answer; 1]>::try_from(answers) {
-        Ok([Answer::Rows { rows, .. }]) => Ok(beginning(rows)),
+    let shorten = move || match <[StatementResult; 1]>::try_from(answers) {
+        Ok([StatementResult::Rows { rows, .. }]) => Ok(beginning(rows)),
         _ => Err("sql must be one SELECT".to_string()),
     };
     tokio::task::spawn_blocking(shorten).await.map_err(|error| error.to_string())?
@@ -217,7 +217,7 @@ fn beginning(mut result: ResultSet) -> Json {
     };
     let shown = result.rows.iter().take(MCP_RESULT_ROWS_MAX).take_while(fits).count();
     result.rows.truncate(shown);
-    let mut json = json!(JsonResult(&result, TimeForm::Text));
+    let mut json = json!(JsonResult(&result, TimeFormat::Text));
     json["row_count"] = row_count.into();
     if shown < row_count {
         json["note"] = format!("only the first {shown} rows are here: aggregate, or narrow the query").into();

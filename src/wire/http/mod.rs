@@ -72,7 +72,7 @@ pub use body::decoded_bytes;
 pub(crate) use context::{AdminContext, HttpContext};
 use error::ApiError;
 pub use openapi::ENDPOINTS;
-use pages::Pages;
+use pages::OriginPolicy;
 use std::sync::Arc;
 use tollgate_procedures::Procedure;
 
@@ -85,7 +85,7 @@ pub(crate) async fn serve(
 ) {
     let relay = |cluster| relay::Relay::new(cluster, context.clone());
     let service = connection::Service {
-        pages: Pages::new(&context.config),
+        pages: OriginPolicy::new(&context.config),
         memory_pool: context.memory_pool.clone(),
         relay: context.cluster.clone().map(relay),
         handlers: handlers::Handlers::new(context.clone(), router(&context, system, admin)),
@@ -159,7 +159,7 @@ async fn wrong_method(method: Method, uri: Uri) -> ApiError {
 #[doc(hidden)]
 pub fn parameters_of_body(body: &[u8], procedure: &Procedure) -> Result<Vec<u8>, String> {
     let mut parameters = Vec::new();
-    let given = parameters::Given::of_body(body);
+    let given = parameters::RawParameters::of_body(body);
     let written = given.and_then(|given| given.write(procedure, None, &mut parameters));
     written.map(|()| parameters).map_err(|error| error.message)
 }

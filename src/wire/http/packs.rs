@@ -3,17 +3,17 @@
 
 use super::{
     HttpContext,
-    arguments::{JsonBody, Length, Person, author_of, ok},
+    arguments::{JsonBody, DurationArg, Author, author_of, ok},
     call::to_json,
     error::ApiError,
     procedures::{identity, json_response},
 };
 use crate::{
-    calls::{own, schema_change::SchemaRefusal},
+    calls::{own, schema_change::SchemaRejection},
     limits,
     rules::{
         conflict::WorkingCopy,
-        deployment::{Order, Receipt, in_force, ruleset_in_force, version},
+        deployment::{DeployRequest, Receipt, in_force, ruleset_in_force, version},
     },
     security::Caller,
 };
@@ -155,15 +155,15 @@ fn guards_of(pack: &PackDef) -> Json {
     guards::of(pack).into_iter().flat_map(of_policy).collect()
 }
 
-fn order(caller: &Caller, headers: &HeaderMap, author: Option<Person>, note: Option<String>) -> Order {
+fn order(caller: &Caller, headers: &HeaderMap, author: Option<Author>, note: Option<String>) -> DeployRequest {
     let only_over = headers.get(header::IF_MATCH).map(|expected| expected.to_str().unwrap_or_default());
     let only_over = only_over.map(|expected| expected.trim_matches('"').to_string());
-    Order {
+    DeployRequest {
         caller: Some(caller.clone()),
         author: author_of(caller, author),
         note,
         only_over,
-        ..Order::default()
+        ..DeployRequest::default()
     }
 }
 
@@ -188,7 +188,7 @@ fn answer(
 #[serde(deny_unknown_fields)]
 struct Deployment {
     files: Files,
-    author: Option<Person>,
+    author: Option<Author>,
     note: Option<String>,
     guard: Option<Guards>,
     #[serde(default)]
@@ -202,7 +202,7 @@ struct Deployment {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Guards {
-    lasts: Length,
+    lasts: DurationArg,
     /// Declines in a million decisions, as a back-test tells them.
     rules: ByRule<u32>,
 }
@@ -225,7 +225,7 @@ async fn deploy(
     let name = in_force(&before, &name).map_or(name, |pack| pack.name.clone());
     let guard = wanted.guard.map(|guard| GuardRequest { lasts_us: guard.lasts.0, per_million: guard.rules });
     let terms = DeploymentTerms { is_rollback: false, guard, reinstates: wanted.reinstate };
-    let mut order = Order { terms, ..order(&caller, &headers, wanted.author, wanted.note) };
+    let mut order = DeployRequest { terms, ..order(&caller, &headers, wanted.author, wanted.note) };
     if let Some(bases) = wanted.bases {
         let (bases, author) = (parse_bases(&bases)?, order.author.clone());
         order.working_copy = Some(WorkingCopy { bases, force: wanted.force, author });
@@ -239,7 +239,7 @@ async fn deploy(
 struct Candidate {
     #[serde(default)]
     files: Files,
-    author: Option<Person>,
+    author: Option<Author>,
     note: Option<String>,
 }
 
@@ -313,7 +313,7 @@ async fn shadow(
 #[serde(deny_unknown_fields)]
 struct Rollback {
     to: Option<String>,
-    author: Option<Person>,
+    author: Option<Author>,
     note: Option<String>,
 }
 
@@ -347,22 +347,22 @@ async fn history(State(context): Node, Path(name): Path<String>) -> Result<Respo
     )
 }
 
-impl From<SchemaRefusal> for ApiError {
-    fn from(refusal: SchemaRefusal) -> ApiError {
+impl From<SchemaRejection> for ApiError {
+    fn from(refusal: SchemaRejection) -> ApiError {
         let text = refusal.to_string();
         match refusal {
-            SchemaRefusal::Call(error) => error.into(),
-            SchemaRefusal::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, "forbidden", text),
-            SchemaRefusal::Upgrade(_) => ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", text),
-            SchemaRefusal::Conflict(_) => ApiError::new(StatusCode::CONFLICT, "deploy_conflict", text),
-            SchemaRefusal::Unknown(_) => ApiError::not_found(text),
-            SchemaRefusal::RulesetChanged { .. } => {
+            SchemaRejection::Call(error) => error.into(),
+            SchemaRejection::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, "forbidden", text),
+            SchemaRejection::Upgrade(_) => ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", text),
+            SchemaRejection::Conflict(_) => ApiError::new(StatusCode::CONFLICT, "deploy_conflict", text),
+            SchemaRejection::Unknown(_) => ApiError::not_found(text),
+            SchemaRejection::RulesetChanged { .. } => {
                 ApiError::new(StatusCode::PRECONDITION_FAILED, "ruleset_changed", text)
             }
-            SchemaRefusal::Change(SchemaChangeError::Registry(RegistryError::Pack(PackError::Invalid {
+            SchemaRejection::Change(SchemaChangeError::Registry(RegistryError::Pack(PackError::Invalid {
                 ..
             }))) => ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_rules", text),
-            SchemaRefusal::Change(_) | SchemaRefusal::User(_) => {
+            SchemaRejection::Change(_) | SchemaRejection::User(_) => {
                 ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_schema", text)
             }
         }

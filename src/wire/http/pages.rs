@@ -29,7 +29,7 @@ const SEC_FETCH_DEST: &str = "sec-fetch-dest";
 static CORP: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 
 /// What the configuration says of them.
-pub(super) struct Pages {
+pub(super) struct OriginPolicy {
     /// Of this node, in lower case.
     names: Vec<String>,
     jsonp: bool,
@@ -37,7 +37,7 @@ pub(super) struct Pages {
 
 /// Answers only whom it may, and tells browsers to keep the answer from other pages.
 pub(super) async fn guard<F: Future<Output = Response>>(
-    pages: &Pages,
+    pages: &OriginPolicy,
     request: Request,
     next: impl FnOnce(Request) -> F,
 ) -> Response {
@@ -63,11 +63,11 @@ fn headers(is_shared: bool) -> [(HeaderName, &'static str); 3] {
     ]
 }
 
-impl Pages {
-    pub(super) fn new(config: &Config) -> Pages {
+impl OriginPolicy {
+    pub(super) fn new(config: &Config) -> OriginPolicy {
         let names = config.listen.names.iter().chain([&config.cluster.host]).filter(|name| !name.is_empty());
         let names = names.map(|name| plain(name)).collect();
-        Pages { names, jsonp: config.http.jsonp }
+        OriginPolicy { names, jsonp: config.http.jsonp }
     }
 
     fn judge(&self, request: &Parts) -> Result<(), ApiError> {
@@ -197,7 +197,7 @@ mod tests {
 
     /// The status that a request is refused with; 200 if it is let in.
     #[track_caller]
-    fn judged(pages: &Pages, request: &str, headers: &[(&str, &str)]) -> u16 {
+    fn judged(pages: &OriginPolicy, request: &str, headers: &[(&str, &str)]) -> u16 {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let mut request = axum::http::Request::builder().method(method).uri(path);
         for (name, value) in headers {
@@ -207,8 +207,8 @@ mod tests {
         pages.judge(&parts).map_or_else(|error| error.status.as_u16(), |()| 200)
     }
 
-    fn pages(jsonp: bool) -> Pages {
-        Pages { names: vec!["risk-1.example".to_string()], jsonp }
+    fn pages(jsonp: bool) -> OriginPolicy {
+        OriginPolicy { names: vec!["risk-1.example".to_string()], jsonp }
     }
 
     const HEALTH: &str = "GET /api/v1/health";

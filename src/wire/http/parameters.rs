@@ -25,31 +25,31 @@ struct Body<'a> {
 
 /// Parameters as they were given, their values still text.
 #[derive(Debug)]
-pub(super) enum Given<'a> {
+pub(super) enum RawParameters<'a> {
     InOrder(Vec<&'a RawValue>),
     ByName(Vec<(String, &'a RawValue)>),
 }
 
-impl<'a> Given<'a> {
+impl<'a> RawParameters<'a> {
     /// Reads a body: `{"parameters": [...]}` or `{"parameters": {...}}`. An empty body gives no parameters.
-    pub(super) fn of_body(body: &'a [u8]) -> Result<Given<'a>, ApiError> {
+    pub(super) fn of_body(body: &'a [u8]) -> Result<RawParameters<'a>, ApiError> {
         if body.trim_ascii().is_empty() {
-            return Ok(Given::InOrder(Vec::new()));
+            return Ok(RawParameters::InOrder(Vec::new()));
         }
         if !body.trim_ascii_start().starts_with(b"{") {
             return Err(ApiError::malformed("the body must be an object with \"parameters\""));
         }
         let body: Body<'a> = serde_json::from_slice(body).map_err(malformed)?;
-        Given::of_json(body.parameters.map_or("[]", RawValue::get))
+        RawParameters::of_json(body.parameters.map_or("[]", RawValue::get))
     }
 
     /// Reads an array or an object.
-    pub(super) fn of_json(text: &'a str) -> Result<Given<'a>, ApiError> {
+    pub(super) fn of_json(text: &'a str) -> Result<RawParameters<'a>, ApiError> {
         match text.trim_start().as_bytes().first() {
-            Some(b'[') => serde_json::from_str(text).map(Given::InOrder).map_err(malformed),
+            Some(b'[') => serde_json::from_str(text).map(RawParameters::InOrder).map_err(malformed),
             Some(b'{') => {
                 let Members(members) = serde_json::from_str(text).map_err(malformed)?;
-                Ok(Given::ByName(members))
+                Ok(RawParameters::ByName(members))
             }
             _ => Err(ApiError::malformed("\"parameters\" must be an array, or an object by name")),
         }
@@ -57,7 +57,7 @@ impl<'a> Given<'a> {
 
     /// The values of an array, each of the type that its JSON suggests: for procedures that declare none.
     pub(super) fn untyped(&self) -> Result<Vec<Value>, ApiError> {
-        let Given::InOrder(given) = self else {
+        let RawParameters::InOrder(given) = self else {
             return Err(ApiError::malformed("this procedure's parameters have no names: give an array"));
         };
         if given.len() > usize::from(u8::MAX) {
@@ -85,8 +85,8 @@ impl<'a> Given<'a> {
 
     fn write_values(&self, procedure: &Procedure, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let values = match self {
-            Given::InOrder(given) => in_order(procedure, given)?,
-            Given::ByName(given) => by_name(procedure, given)?,
+            RawParameters::InOrder(given) => in_order(procedure, given)?,
+            RawParameters::ByName(given) => by_name(procedure, given)?,
         };
         let mut writer = ParamWriter::new(out);
         for (parameter, raw) in procedure.parameters.iter().zip(values) {
@@ -220,7 +220,7 @@ mod tests {
 
     fn written(json: &str) -> Result<Vec<Value>, ApiError> {
         let mut out = Vec::new();
-        Given::of_body(json.as_bytes())?.write(&procedure(), None, &mut out)?;
+        RawParameters::of_body(json.as_bytes())?.write(&procedure(), None, &mut out)?;
         let reader = ParamReader::new(&out).unwrap();
         Ok(reader.map(|param| param.unwrap().to_value().unwrap()).collect())
     }
@@ -312,7 +312,7 @@ mod tests {
         let omitted = |name: &str, json: &str| {
             let mut out = Vec::new();
             let procedure = &registry.get(registry.find(name).unwrap()).procedure;
-            Given::of_json(json).unwrap().write(procedure, None, &mut out)?;
+            RawParameters::of_json(json).unwrap().write(procedure, None, &mut out)?;
             let params = ParamReader::new(&out).unwrap();
             Ok(params.map(|param| param.unwrap() == RawParam::Omitted).collect::<Vec<_>>())
         };

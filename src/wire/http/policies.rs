@@ -9,7 +9,7 @@ use super::{
     procedures::{IDEMPOTENT_REPLAYED, identity},
 };
 use crate::{
-    calls::{router::Refusal, single::OneCall},
+    calls::{router::AdmissionError, single::SingleCall},
     os::clock,
     security::Caller,
 };
@@ -39,7 +39,7 @@ pub(super) const PAST_DEADLINE: &str = "Not judged within the deadline";
 static DEADLINE_MS: HeaderName = HeaderName::from_static("deadline-ms");
 
 /// What a policy answers.
-pub(super) struct Answer {
+pub(super) struct PolicyResponse {
     pub(super) status: StatusCode,
     /// `None`: there is no body.
     pub(super) media_type: Option<&'static str>,
@@ -48,9 +48,9 @@ pub(super) struct Answer {
     pub(super) is_replayed: bool,
 }
 
-impl Answer {
-    fn json(status: StatusCode, body: Vec<u8>) -> Answer {
-        Answer { status, media_type: Some("application/json"), body, is_replayed: false }
+impl PolicyResponse {
+    fn json(status: StatusCode, body: Vec<u8>) -> PolicyResponse {
+        PolicyResponse { status, media_type: Some("application/json"), body, is_replayed: false }
     }
 
     /// Its own, as names and values.
@@ -60,7 +60,7 @@ impl Answer {
     }
 }
 
-impl IntoResponse for Answer {
+impl IntoResponse for PolicyResponse {
     fn into_response(self) -> Response {
         let header = |(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value));
         (self.status, HeaderMap::from_iter(self.headers().map(header)), Body::from(self.body)).into_response()
@@ -88,7 +88,7 @@ pub(super) async fn decide(
     Parts { uri, headers, .. }: &Parts,
     body: &[u8],
     began: Instant,
-) -> Result<Answer, ApiError> {
+) -> Result<PolicyResponse, ApiError> {
     let identity = identity(headers)?;
     let deadline = deadline(headers, began)?;
     loop {
@@ -102,10 +102,10 @@ pub(super) async fn decide(
                 let answer = match row_of(context, uri, policy, &reply)? {
                     (ReplyShape::Of(policy), row) => respond(StatusCode::OK, &policy, &row, began),
                     (ReplyShape::Former(names), row) => {
-                        Answer::json(StatusCode::OK, answer::former_json(&names, &row))
+                        PolicyResponse::json(StatusCode::OK, answer::former_json(&names, &row))
                     }
                 };
-                return Ok(Answer { is_replayed: reply.is_repeated, ..answer });
+                return Ok(PolicyResponse { is_replayed: reply.is_repeated, ..answer });
             }
             Ok(None) => {
                 return fallback(context, &policy, body, began).map_err(|error| as_member(&policy, error));
@@ -158,7 +158,7 @@ async fn judge(
 ) -> Result<Option<Reply>, ApiError> {
     let parameters = parameters_of(context, policy, body)?;
     let procedure = context.router.admit_id(procedure)?;
-    let call = OneCall { procedure, parameters, destination: None, identity };
+    let call = SingleCall { procedure, parameters, destination: None, identity };
     let Some(deadline) = deadline else { return Ok(Some(call::run(context, call).await?)) };
     let pending = call::submit(context, call, deadline.saturating_duration_since(clock::now())).await?;
     Ok(tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok().transpose()?)
@@ -172,7 +172,7 @@ fn parameters_of(context: &HttpContext, policy: &Policy, body: &[u8]) -> Result<
     if policy.has_tokens() {
         parameters =
             tokens::tokenize(&policy.event, &policy.trigger, context.router.token_key(), &parameters)
-                .map_err(Refusal::from)?;
+                .map_err(AdmissionError::from)?;
     }
     Ok(parameters)
 }
@@ -190,14 +190,14 @@ pub(super) fn unreadable(policy: &Policy, error: MessageError) -> ApiError {
 
 /// The answer without a score. Its status is 202, because it acknowledges nothing: the event is still judged,
 /// so that the windows of later ones count it, unless the node ends first.
-fn fallback(context: &HttpContext, policy: &Policy, body: &[u8], began: Instant) -> Result<Answer, ApiError> {
+fn fallback(context: &HttpContext, policy: &Policy, body: &[u8], began: Instant) -> Result<PolicyResponse, ApiError> {
     let row = decide::fallback_answer(
         policy,
         &parameters_of(context, policy, body)?,
         clock::wall_us(),
         PAST_DEADLINE,
     );
-    Ok(respond(StatusCode::ACCEPTED, policy, &row.map_err(Refusal::Parameter)?, began))
+    Ok(respond(StatusCode::ACCEPTED, policy, &row.map_err(AdmissionError::Parameter)?, began))
 }
 
 /// What says which members the values of a reply are.
@@ -227,10 +227,10 @@ pub(super) fn row_of(
     Ok((members, row))
 }
 
-fn respond(status: StatusCode, policy: &Policy, row: &[Value], began: Instant) -> Answer {
+fn respond(status: StatusCode, policy: &Policy, row: &[Value], began: Instant) -> PolicyResponse {
     let mut json = Vec::with_capacity(512);
     answer::write_json(&policy.outputs, row, began.elapsed().as_micros() as f64 / 1000.0, &mut json);
-    Answer::json(status, json)
+    PolicyResponse::json(status, json)
 }
 
 /// Callers know members of their JSON, not parameters.

@@ -4,10 +4,10 @@ use super::{
     HttpContext, body, budget,
     call::{self, to_json},
     error::ApiError,
-    parameters::Given,
+    parameters::RawParameters,
     results::Success,
 };
-use crate::{calls::single::OneCall, limits, security::Caller};
+use crate::{calls::single::SingleCall, limits, security::Caller};
 use axum::{
     body::Body,
     extract::{Extension, Path, Query, State},
@@ -44,11 +44,11 @@ pub(super) async fn call(
     {
         let registry = context.router.registry();
         let registered = registry.get(procedure);
-        Given::of_body(&body)?.write(&registered.procedure, registered.policy.as_deref(), &mut parameters)?;
+        RawParameters::of_body(&body)?.write(&registered.procedure, registered.policy.as_deref(), &mut parameters)?;
     }
     budget::set_read_only(context.router.registry().get(procedure).procedure.read_only);
     let destination = destination.partition;
-    let reply = call::run(&context, OneCall { procedure, parameters, destination, identity }).await?;
+    let reply = call::run(&context, SingleCall { procedure, parameters, destination, identity }).await?;
     let is_repeated = reply.is_repeated;
     let json = reply.written(|reply| to_json(&Success(&reply.success()?))).await?;
     let mut response = json_response(StatusCode::OK, json)?;

@@ -3,7 +3,7 @@
 
 use super::{HttpContext, body, budget, error::ApiError, handlers::Handlers, max_age};
 use crate::{
-    calls::{forwarded, router::Refusal},
+    calls::{forwarded, router::AdmissionError},
     limits,
     memory_pool::Reservation,
     node::executors::LocalCopy,
@@ -14,7 +14,7 @@ use crate::{
         relay::Service,
         ticket::{Ticket, outcome_unknown, response_lost},
     },
-    ports::client::Voucher,
+    ports::client::ClientIdentity,
 };
 use axum::{
     body::Body,
@@ -103,7 +103,7 @@ fn abandoned() -> ApiError {
 
 fn unroutable(no_route: NoRoute) -> ApiError {
     match no_route {
-        NoRoute::Stopping => Refusal::Stopping.into(),
+        NoRoute::Stopping => AdmissionError::Stopping.into(),
         _ => ApiError::unavailable("no_leader", no_route.to_string()),
     }
 }
@@ -137,7 +137,7 @@ impl Relay {
     pub(super) async fn route(
         self: &Arc<Self>,
         mut request: Request,
-        voucher: &Voucher,
+        voucher: &ClientIdentity,
         here: &Handlers,
     ) -> Result<Response, ApiError> {
         let copy = match max_age::of_read(&request) {
@@ -162,7 +162,7 @@ impl Relay {
         self: &Arc<Self>,
         parts: &Parts,
         body: Bytes,
-        voucher: &Voucher,
+        voucher: &ClientIdentity,
         here: &Handlers,
     ) -> Result<Response, ApiError> {
         let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
@@ -196,7 +196,7 @@ impl Relay {
         &self,
         admission: RwLockReadGuard<'_, ()>,
         request: Request,
-        voucher: &Voucher,
+        voucher: &ClientIdentity,
         here: &Handlers,
     ) -> Result<Option<Response>, ApiError> {
         // A handover waits neither for a reader that waits for rows, nor for the request for it.
@@ -220,7 +220,7 @@ impl Relay {
         &self,
         channel: &Arc<Channel>,
         request: Request,
-        voucher: &Voucher,
+        voucher: &ClientIdentity,
         here: &Handlers,
     ) -> Result<Response, ApiError> {
         let closed = || Ok((StatusCode::SERVICE_UNAVAILABLE, [(CHANNEL_CLOSED, "true")]).into_response());
@@ -250,7 +250,7 @@ impl Relay {
         leader: u64,
         parts: &Parts,
         body: &Bytes,
-        voucher: &Voucher,
+        voucher: &ClientIdentity,
     ) -> Result<Response, ApiError> {
         let path = parts.uri.path();
         let mut ticket = Ticket::new(&self.cluster, is_bounded(path, &self.context.router.registry()));
@@ -346,7 +346,7 @@ impl Relay {
 
 /// Takes away what was about the client's connection. This node has judged whose page asks; to the leader
 /// it is a program.
-fn prepare(request: &mut Request, voucher: &Voucher) {
+fn prepare(request: &mut Request, voucher: &ClientIdentity) {
     *request.version_mut() = Version::HTTP_11;
     let headers = request.headers_mut();
     for name in
@@ -360,6 +360,6 @@ fn prepare(request: &mut Request, voucher: &Voucher) {
 }
 
 /// What the node says of the client whose request it has passed on.
-pub(super) fn voucher_of(headers: &HeaderMap) -> Option<Voucher> {
+pub(super) fn voucher_of(headers: &HeaderMap) -> Option<ClientIdentity> {
     serde_json::from_slice(&STANDARD.decode(headers.get(VOUCHER)?).ok()?).ok()
 }

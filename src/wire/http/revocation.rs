@@ -2,7 +2,7 @@
 //! long a transfer takes, so authorizing only the request headers is not enough.
 
 use super::{budget, error::ApiError};
-use crate::security::{Caller, Denial};
+use crate::security::{Caller, PermissionDenied};
 use axum::{
     body::{Body, HttpBody},
     extract::Request,
@@ -29,7 +29,7 @@ pub(super) fn guard_request(request: Request, caller: &Caller) -> Request {
 /// Converts an error from reading a request body.
 pub(super) fn body_error(error: &axum::Error) -> ApiError {
     let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
-    match causes.find_map(|cause| cause.downcast_ref::<Denial>()) {
+    match causes.find_map(|cause| cause.downcast_ref::<PermissionDenied>()) {
         Some(denial) => denial.clone().into(),
         None => ApiError::malformed(error.to_string()),
     }

@@ -14,10 +14,10 @@ use crate::{
     calls::slots::{SlotError, beside_calls},
     format::{
         columnar::{ColumnarFormat, write_result_set},
-        result_text::{JsonResult, TimeForm, csv},
+        result_text::{JsonResult, TimeFormat, csv},
     },
     security::Caller,
-    sql::{self, Answer, Cancellation, Reason, Refusal, Request},
+    sql::{self, StatementResult, Cancellation, Reason, StatementError, Request},
 };
 use axum::{
     Extension, Router,
@@ -64,7 +64,7 @@ enum ConventionsName {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum AnswerFormat {
+enum ResponseFormat {
     Json,
     Csv,
     Arrow,
@@ -74,19 +74,19 @@ enum AnswerFormat {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FormatChoice {
-    format: Option<AnswerFormat>,
+    format: Option<ResponseFormat>,
 }
 
-/// In the order of [`AnswerFormat`].
+/// In the order of [`ResponseFormat`].
 pub(super) const MEDIA_TYPES: [&str; 4] =
     ["application/json", "text/csv", "application/vnd.apache.arrow.stream", "application/vnd.apache.parquet"];
 
-impl AnswerFormat {
-    const ALL: [AnswerFormat; 4] =
-        [AnswerFormat::Json, AnswerFormat::Csv, AnswerFormat::Arrow, AnswerFormat::Parquet];
+impl ResponseFormat {
+    const ALL: [ResponseFormat; 4] =
+        [ResponseFormat::Json, ResponseFormat::Csv, ResponseFormat::Arrow, ResponseFormat::Parquet];
 
     /// The one of the highest quality; of equals, the first that is named.
-    fn of_accept(headers: &HeaderMap) -> Result<AnswerFormat, ApiError> {
+    fn of_accept(headers: &HeaderMap) -> Result<ResponseFormat, ApiError> {
         let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
         let offers = accept.filter(|text| !text.is_empty()).unwrap_or("*/*").split(',').filter_map(|offer| {
             let mut parts = offer.split(';').map(str::trim);
@@ -94,7 +94,7 @@ impl AnswerFormat {
             let quality = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0_f32);
             let stem = range.strip_suffix('*').map(|stem| stem.trim_start_matches("*/"));
             let is_meant = |name: &&str| stem.map_or(*name == range, |stem| name.starts_with(stem));
-            Some((AnswerFormat::ALL[MEDIA_TYPES.iter().position(is_meant)?], quality))
+            Some((ResponseFormat::ALL[MEDIA_TYPES.iter().position(is_meant)?], quality))
         });
         let best = offers.filter(|offer| offer.1 > 0.0).min_by(|a, b| b.1.total_cmp(&a.1));
         best.map(|(format, _)| format).ok_or_else(|| {
@@ -104,7 +104,7 @@ impl AnswerFormat {
     }
 
     fn content_type(self) -> &'static str {
-        if self == AnswerFormat::Csv { "text/csv; charset=utf-8" } else { MEDIA_TYPES[self as usize] }
+        if self == ResponseFormat::Csv { "text/csv; charset=utf-8" } else { MEDIA_TYPES[self as usize] }
     }
 }
 
@@ -122,16 +122,16 @@ async fn answer(
                       set read_only, or remove the Idempotency-Key header";
         return Err(ApiError::parameter("Idempotency-Key", reason));
     }
-    let format = format.map_or_else(|| AnswerFormat::of_accept(&headers), Ok)?;
+    let format = format.map_or_else(|| ResponseFormat::of_accept(&headers), Ok)?;
     let answers = run(&context, &caller, statements, max_age).await?;
     let (mut age_ms, mut row_count, mut has_written) = (0, 0, false);
     for answer in &answers {
         match answer {
-            Answer::Rows { rows, age, .. } => {
+            StatementResult::Rows { rows, age, .. } => {
                 age_ms = age_ms.max(age.as_millis() as u64);
                 row_count += rows.rows.len();
             }
-            Answer::Change { .. } | Answer::SchemaChange => has_written = true,
+            StatementResult::Change { .. } | StatementResult::SchemaChange => has_written = true,
         }
     }
     budget::set_read_only(!has_written);
@@ -172,7 +172,7 @@ pub(super) async fn run(
     caller: &Caller,
     statements: Statements,
     max_age: MaxAge,
-) -> Result<Vec<Answer>, ApiError> {
+) -> Result<Vec<StatementResult>, ApiError> {
     let Statements { sql, parameters, read_only, allow_stale, timeout_ms, conventions } = statements;
     let value = |(position, json): (usize, &Json)| {
         let datum = match json {
@@ -218,7 +218,7 @@ fn datum_of(json: &Json) -> Option<Datum> {
 }
 
 #[derive(Serialize)]
-struct JsonAnswer<'a> {
+struct JsonResponse<'a> {
     status: &'static str,
     age_ms: u64,
     results: Vec<JsonStatement<'a>>,
@@ -233,34 +233,34 @@ enum JsonStatement<'a> {
 }
 
 /// JSON has the answer of each statement. The other formats have room for one table: the last statement's.
-fn encode(answers: &[Answer], format: AnswerFormat, age_ms: u64, out: &mut ResponseBuffer) -> io::Result<()> {
+fn encode(answers: &[StatementResult], format: ResponseFormat, age_ms: u64, out: &mut ResponseBuffer) -> io::Result<()> {
     let count = |rows: u64| ResultSet {
         columns: vec![Column::new("changed_rows", SqlType::BigInt)],
         rows: vec![vec![Datum::Integer(rows as i64)]],
     };
     let last = match answers.last() {
-        Some(Answer::Rows { rows, .. }) => rows,
-        Some(Answer::Change { rows, .. }) => &count(*rows),
-        Some(Answer::SchemaChange) | None => &count(0),
+        Some(StatementResult::Rows { rows, .. }) => rows,
+        Some(StatementResult::Change { rows, .. }) => &count(*rows),
+        Some(StatementResult::SchemaChange) | None => &count(0),
     };
     let columnar = |format, out| write_result_set(format, last, out).map(drop).map_err(io::Error::other);
     match format {
-        AnswerFormat::Json => {
+        ResponseFormat::Json => {
             let results = answers.iter().map(|answer| match answer {
-                Answer::Rows { rows, .. } => JsonStatement::Rows(JsonResult(rows, TimeForm::Microseconds)),
-                Answer::Change { rows, .. } => JsonStatement::Change { changed_rows: *rows },
-                Answer::SchemaChange => JsonStatement::SchemaChange { changed_schema: true },
+                StatementResult::Rows { rows, .. } => JsonStatement::Rows(JsonResult(rows, TimeFormat::Microseconds)),
+                StatementResult::Change { rows, .. } => JsonStatement::Change { changed_rows: *rows },
+                StatementResult::SchemaChange => JsonStatement::SchemaChange { changed_schema: true },
             });
-            Ok(serde_json::to_writer(out, &JsonAnswer { status: "ok", age_ms, results: results.collect() })?)
+            Ok(serde_json::to_writer(out, &JsonResponse { status: "ok", age_ms, results: results.collect() })?)
         }
-        AnswerFormat::Csv => csv(last, out),
-        AnswerFormat::Arrow => columnar(ColumnarFormat::Arrow, out),
-        AnswerFormat::Parquet => columnar(ColumnarFormat::Parquet, out),
+        ResponseFormat::Csv => csv(last, out),
+        ResponseFormat::Arrow => columnar(ColumnarFormat::Arrow, out),
+        ResponseFormat::Parquet => columnar(ColumnarFormat::Parquet, out),
     }
 }
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> ApiError {
+impl From<StatementError> for ApiError {
+    fn from(refusal: StatementError) -> ApiError {
         let (progress, text) = (refusal.progress(), refusal.reason.to_string());
         let mut error = match refusal.reason {
             Reason::Statement(error) => {

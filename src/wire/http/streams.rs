@@ -10,7 +10,7 @@ use super::{
     results::Named,
 };
 use crate::{
-    calls::single::OneCall,
+    calls::single::SingleCall,
     node::executors::{FREEZE_MAX, LocalCopy},
     security::Caller,
 };
@@ -43,7 +43,7 @@ const LIMIT_DEFAULT: usize = 100;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct From {
+pub(super) struct PageStart {
     partition: Option<u16>,
     offset: Option<u64>,
     limit: Option<usize>,
@@ -55,7 +55,7 @@ pub(super) async fn read(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     MaxAge { copy, .. }: MaxAge,
-    from: Result<Query<From>, QueryRejection>,
+    from: Result<Query<PageStart>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let registry = context.router.registry();
     let catalog = registry.catalog();
@@ -141,7 +141,7 @@ async fn call_builtin(
 ) -> Result<Reply, ApiError> {
     let procedure = context.router.admit(name)?;
     let destination = Some(i32::from(partition));
-    Ok(call::run(context, OneCall { procedure, parameters, destination, identity: None }).await?)
+    Ok(call::run(context, SingleCall { procedure, parameters, destination, identity: None }).await?)
 }
 
 #[derive(Serialize)]
@@ -217,11 +217,11 @@ fn head(cells: &mut RowReader<'_>) -> Option<i64> {
 
 #[derive(Serialize)]
 struct List<'a> {
-    streams: Vec<Listed<'a>>,
+    streams: Vec<StreamInfo<'a>>,
 }
 
 #[derive(Serialize)]
-struct Listed<'a> {
+struct StreamInfo<'a> {
     name: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     partition_column: Option<&'a str>,
@@ -229,12 +229,12 @@ struct Listed<'a> {
     key: Vec<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     topic: Option<&'a str>,
-    columns: Vec<ListedColumn<'a>>,
+    columns: Vec<ColumnInfo<'a>>,
     partitions: Vec<Bounds>,
 }
 
 #[derive(Serialize)]
-struct ListedColumn<'a> {
+struct ColumnInfo<'a> {
     name: &'a str,
     #[serde(rename = "type")]
     column_type: String,
@@ -256,7 +256,7 @@ pub(super) async fn list(
     let catalog = registry.catalog();
     let rights = caller.rights();
     let is_shown = |def: &&TableDef| rights.has(Permission::Monitor) || rights.may_read(catalog, &def.name);
-    let mut streams: Vec<Listed<'_>> = catalog.streams().filter(is_shown).map(listed).collect();
+    let mut streams: Vec<StreamInfo<'_>> = catalog.streams().filter(is_shown).map(listed).collect();
     for partition in 0..context.config.partitions {
         let reply = call_builtin(&context, StreamBounds::NAME, partition, StreamBounds::parameters()).await?;
         for bounds in StreamBounds::read(reply.success()?.tables).map_err(malformed)? {
@@ -269,7 +269,7 @@ pub(super) async fn list(
     json_response(StatusCode::OK, to_json(&List { streams })?)
 }
 
-fn listed(def: &TableDef) -> Listed<'_> {
+fn listed(def: &TableDef) -> StreamInfo<'_> {
     let name_of = |&column: &usize| def.columns[column].name.as_str();
     let (key, topic) = match &def.kind {
         TableKind::Stream { key, topic } => (key.iter().map(name_of).collect(), topic.as_deref()),
@@ -277,7 +277,7 @@ fn listed(def: &TableDef) -> Listed<'_> {
     };
     let columns = def.visible().iter();
     let columns =
-        columns.map(|c| ListedColumn { name: &c.name, column_type: c.column_type.to_string() }).collect();
+        columns.map(|c| ColumnInfo { name: &c.name, column_type: c.column_type.to_string() }).collect();
     let partition_column = def.partition_column.as_ref().map(name_of);
-    Listed { name: &def.name, partition_column, key, topic, columns, partitions: Vec::new() }
+    StreamInfo { name: &def.name, partition_column, key, topic, columns, partitions: Vec::new() }
 }

@@ -6,7 +6,7 @@ use super::{
     HttpContext, access, body, budget,
     call::{self, Reply, to_json},
     error::ApiError,
-    parameters::Given,
+    parameters::RawParameters,
     procedures::json_response,
     results::{ByTable, RowArrays, RowObjects},
     sql::cancel_on_disconnect,
@@ -14,7 +14,7 @@ use super::{
 use crate::{
     calls::{
         CallError,
-        single::OneCall,
+        single::SingleCall,
         volt::{SystemError, admit, write_failure},
     },
     security::{Caller, verifier::PasswordHash},
@@ -149,7 +149,7 @@ fn only_reads(api: &VoltJson, fields: &Fields) -> bool {
         return registry.get(id).procedure.read_only;
     }
     // Parameters that can't be read are told as such.
-    let values = Given::of_json(&fields.parameters).and_then(|given| given.untyped());
+    let values = RawParameters::of_json(&fields.parameters).and_then(|given| given.untyped());
     values.map_or(true, |values| api.system.is_read_only(&fields.procedure, values.first()))
 }
 
@@ -172,10 +172,10 @@ async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Re
     }
     let (procedure, declared, policy) = admit(router, caller, &fields.procedure)?;
     let mut parameters = Vec::new();
-    Given::of_json(&fields.parameters)
+    RawParameters::of_json(&fields.parameters)
         .and_then(|given| given.write(&declared, policy.as_deref(), &mut parameters))
         .map_err(refused)?;
-    let call = OneCall { procedure, parameters, destination: None, identity: None };
+    let call = SingleCall { procedure, parameters, destination: None, identity: None };
     match call::run(context, call).await {
         Ok(reply) => Ok(reply),
         Err(CallError::Refused(refusal)) => Err(refused(refusal.into())),
@@ -191,7 +191,7 @@ async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Re
 /// A system procedure, whose parameters are of whatever types they come in.
 async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply, ApiError> {
     let mut frame = Vec::new();
-    let values = Given::of_json(&fields.parameters)?.untyped()?;
+    let values = RawParameters::of_json(&fields.parameters)?.untyped()?;
     Invocation::new(&fields.procedure, 0, &[]).write_with(&mut frame, |parameters| {
         values.iter().for_each(|value| {
             parameters.put_value(value);
@@ -255,7 +255,7 @@ fn hashed_password(digits: &str) -> Option<PasswordHash> {
 }
 
 fn json(form: Form, response: &VoltResponse<'_>) -> Result<Vec<u8>, ApiError> {
-    to_json(&Written { response, form })
+    to_json(&JsonResponse { response, form })
 }
 
 fn respond(status: StatusCode, callback: Option<&str>, json: Vec<u8>) -> Result<Response, ApiError> {
@@ -268,12 +268,12 @@ fn respond(status: StatusCode, callback: Option<&str>, json: Vec<u8>) -> Result<
 }
 
 /// The response as VoltDB writes it.
-struct Written<'a> {
+struct JsonResponse<'a> {
     response: &'a VoltResponse<'a>,
     form: Form,
 }
 
-impl Serialize for Written<'_> {
+impl Serialize for JsonResponse<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let response = self.response;
         let mut map = serializer.serialize_map(None)?;

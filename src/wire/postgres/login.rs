@@ -4,7 +4,7 @@
 use super::{
     error::{Error, Result, code},
     link::Link,
-    message::{self, Opening, Startup},
+    message::{self, StartupPacket, Startup},
     reply::Authentication,
     settings::Settings,
 };
@@ -12,9 +12,9 @@ use crate::{
     limits,
     memory_pool::Reservation,
     os::clock,
-    ports::client::{Client, Voucher},
+    ports::client::{Client, ClientIdentity},
     security::{
-        Caller, LoginRefusal, Origin, Security,
+        Caller, LoginError, Origin, Security,
         sasl::{Exchange, Step},
     },
     tls::Stream,
@@ -26,7 +26,7 @@ const MECHANISM: &str = "SCRAM-SHA-256";
 
 /// Reads up to the packet that says what the client has come for, and gives its bytes, too. Nothing beyond
 /// a packet is read: what was sent before a handshake must not pass for encrypted.
-pub(super) async fn open(mut client: Client, has_tls: bool) -> io::Result<(Client, Opening, Vec<u8>)> {
+pub(super) async fn open(mut client: Client, has_tls: bool) -> io::Result<(Client, StartupPacket, Vec<u8>)> {
     let needs_tls = has_tls && !client.is_relayed;
     loop {
         let mut packet = client.stream.read_u32().await?.to_be_bytes().to_vec();
@@ -35,24 +35,24 @@ pub(super) async fn open(mut client: Client, has_tls: bool) -> io::Result<(Clien
             Ok(bytes) => {
                 packet.resize(length.len() + bytes, 0);
                 client.stream.read_exact(&mut packet[length.len()..]).await?;
-                Opening::read(&packet[length.len()..])
+                StartupPacket::read(&packet[length.len()..])
             }
             Err(error) => Err(error),
         };
         match (opening, client.stream) {
             (Err(error), stream) => return Err(Link::new(stream).refuse(error).await),
-            (Ok(Opening::TlsRequest), Stream::Plain(mut socket)) if needs_tls => {
+            (Ok(StartupPacket::TlsRequest), Stream::Plain(mut socket)) if needs_tls => {
                 socket.write_all(b"S").await?;
                 client.stream = client.place.encrypt(socket).await?;
                 client.voucher.user = client.stream.peer_name();
             }
-            (Ok(Opening::TlsRequest | Opening::GssRequest), mut stream) => {
+            (Ok(StartupPacket::TlsRequest | StartupPacket::GssRequest), mut stream) => {
                 stream.write_all(b"N").await?;
                 stream.flush().await?;
                 client.stream = stream;
             }
             // Only this is refused: libpq before 17 and pgjdbc cancel without TLS.
-            (Ok(Opening::Startup(_)), stream @ Stream::Plain(_)) if needs_tls => {
+            (Ok(StartupPacket::Startup(_)), stream @ Stream::Plain(_)) if needs_tls => {
                 let message = "this node speaks TLS only: connect with sslmode=verify-full";
                 Link::new(stream).close(Error::new(code::INVALID_AUTHORIZATION, message)).await;
                 return Err(client.place.refuse_plain());
@@ -68,7 +68,7 @@ pub(super) async fn log_in(
     link: &mut Link,
     security: &Arc<Security>,
     startup: &Startup,
-    voucher: &Voucher,
+    voucher: &ClientIdentity,
     memory: Reservation,
 ) -> io::Result<Result<Caller>> {
     let options = startup.parameters.iter().map(|(name, _)| name.as_str());
@@ -87,7 +87,7 @@ pub(super) async fn log_in(
     };
     match outcome {
         Ok(_) => link.replies.authentication(Authentication::Done, &[]),
-        Err(_) => LoginRefusal::delay().await,
+        Err(_) => LoginError::delay().await,
     }
     Ok(outcome.map_err(|refusal| Error::new(code::INVALID_PASSWORD, refusal.to_string())))
 }
@@ -98,7 +98,7 @@ async fn scram(
     user: &str,
     origin: Origin,
     mut memory: Reservation,
-) -> io::Result<std::result::Result<Caller, LoginRefusal>> {
+) -> io::Result<std::result::Result<Caller, LoginError>> {
     let malformed = || security.refuse("", origin, "a malformed or replayed message of SASL");
     let mut exchange = Exchange::for_user(user, *clock::secret().first_chunk().expect("a nonce is shorter"));
     link.replies.authentication(Authentication::Mechanisms, format!("{MECHANISM}\0\0").as_bytes());

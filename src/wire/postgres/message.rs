@@ -10,7 +10,7 @@ const GSS_CODE: u32 = 80_877_104;
 
 /// The first packet of a connection, which has no type byte.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Opening {
+pub enum StartupPacket {
     TlsRequest,
     /// The client asks for Kerberos' encryption, and goes on without it.
     GssRequest,
@@ -191,15 +191,15 @@ impl<'a> Reader<'a> {
     }
 }
 
-impl Opening {
+impl StartupPacket {
     /// `body`: what follows the length.
-    pub fn read(body: &[u8]) -> Result<Opening> {
+    pub fn read(body: &[u8]) -> Result<StartupPacket> {
         let mut reader = Reader(body);
         let opening = match reader.int32("version")? as u32 {
-            TLS_CODE => Opening::TlsRequest,
-            GSS_CODE => Opening::GssRequest,
+            TLS_CODE => StartupPacket::TlsRequest,
+            GSS_CODE => StartupPacket::GssRequest,
             CANCEL_CODE => {
-                Opening::Cancel(CancelKey { process: reader.int32("process")?, secret: reader.int32("key")? })
+                StartupPacket::Cancel(CancelKey { process: reader.int32("process")?, secret: reader.int32("key")? })
             }
             version if version >> 16 == 3 => {
                 let mut parameters = Vec::new();
@@ -208,7 +208,7 @@ impl Opening {
                 {
                     parameters.push((name.to_string(), reader.text("parameter's value")?.to_string()));
                 }
-                Opening::Startup(Startup { minor_version: version as u16, parameters })
+                StartupPacket::Startup(Startup { minor_version: version as u16, parameters })
             }
             version => {
                 let message = format!("version {} of PostgreSQL's protocol: only 3 is spoken", version >> 16);

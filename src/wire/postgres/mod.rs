@@ -30,13 +30,13 @@ use crate::{
     peers::relay::Service,
     ports::{
         client::Client,
-        port::{Farewells, Reason},
+        port::{RejectMessages, Reason},
     },
 };
 pub(crate) use context::PostgresContext;
 use error::{Error, code};
 use link::Link;
-use message::Opening;
+use message::StartupPacket;
 use reply::Replies;
 use session::Session;
 use sessions::Sessions;
@@ -47,7 +47,7 @@ use tokio::{io::AsyncWriteExt, net::TcpListener, sync::watch};
 pub(crate) async fn serve(listener: TcpListener, context: Arc<PostgresContext>) {
     let mut no_place = Replies::default();
     no_place.error(&Error::fatal(code::TOO_MANY_CONNECTIONS, "too many connections (limits.connections)"));
-    let farewells = Farewells { no_place: no_place.0.into(), ..Farewells::default() };
+    let farewells = RejectMessages { no_place: no_place.0.into(), ..RejectMessages::default() };
     let (port, sessions) = (context.port.clone(), Arc::new(Sessions::default()));
     // The sender goes with this task, which tells all sessions.
     let (_sender, service) = watch::channel(());
@@ -74,7 +74,7 @@ async fn connection(
         // Statements run on the leader, so cancel requests go there. Until all members are upgraded, whole
         // sessions do, too.
         let way = match opening {
-            Opening::Startup(_) if cluster.supports_channels() => cluster.route().await.map(|_| None),
+            StartupPacket::Startup(_) if cluster.supports_channels() => cluster.route().await.map(|_| None),
             _ => cluster.way_to_leader(Service::Postgres, &client.voucher).await,
         };
         match way {
@@ -93,12 +93,12 @@ async fn connection(
         }
     }
     let startup = match opening {
-        Opening::Startup(startup) => startup,
-        Opening::Cancel(key) => {
+        StartupPacket::Startup(startup) => startup,
+        StartupPacket::Cancel(key) => {
             sessions.cancel(key);
             return Ok(());
         }
-        Opening::TlsRequest | Opening::GssRequest => unreachable!("`open` answers these"),
+        StartupPacket::TlsRequest | StartupPacket::GssRequest => unreachable!("`open` answers these"),
     };
     let mut link = Link::new(client.stream);
     let memory = context.memory_pool.unauthenticated_reservation();

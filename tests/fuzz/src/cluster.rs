@@ -7,11 +7,11 @@ use serde_json::json;
 use std::{path::Path, sync::Arc};
 use tollgate_cluster::{
     DatabaseId,
-    consensus::{Beat, Digest, Frame, Impediment},
+    consensus::{Heartbeat, Digest, Frame, Ineligibility},
     disk::{Disk, FaultyDisk},
     log::{self, CopiedLog, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, SnapshotMeta},
     replica::{GroupConfig, Outbox, RaftMessage, Replica},
-    snapshot::{self, SnapshotHead, SnapshotWriter},
+    snapshot::{self, SnapshotHeader, SnapshotWriter},
 };
 use tollgate_engine::{
     block,
@@ -82,7 +82,7 @@ pub(super) const PEER_FRAME: Decoder = Decoder {
     name: "peer_frame",
     target: |bytes| said(Frame::decode(&Bytes::copy_from_slice(bytes))),
     seeds: || {
-        let beat = Beat { impediment: Some(Impediment::Disk), members: vec![1, 2], ..Beat::default() };
+        let beat = Heartbeat { impediment: Some(Ineligibility::Disk), members: vec![1, 2], ..Heartbeat::default() };
         let digest = Digest { partition: 1, index: 2, tables: vec![("CARDS".to_string(), 3)] };
         let encode = |frame: Frame| {
             let mut bytes = Vec::new();
@@ -228,7 +228,7 @@ pub(super) const SNAPSHOT_FILE: Decoder = Decoder {
     seeds: || {
         let disk = FaultyDisk::new(1);
         let members = Membership { learners: vec![4], ..Membership::of_voters(&[1, 2, 3]) };
-        let head = SnapshotHead {
+        let head = SnapshotHeader {
             database: DatabaseId::UNKNOWN,
             group: 3,
             meta: SnapshotMeta { index: 9, term: 2, members },

@@ -4,7 +4,7 @@
 use super::{Decoder, said};
 use tollgate::wire::postgres::{
     command,
-    message::{self, Format, Message, Opening},
+    message::{self, Format, Message, StartupPacket},
     value,
 };
 use tollgate_sql::SqlType;
@@ -16,7 +16,7 @@ pub(super) const MESSAGE: Decoder = Decoder {
     name: "postgres_message",
     target: |bytes| match bytes {
         [] => "no message".to_string(),
-        [0, body @ ..] => said(Opening::read(body)),
+        [0, body @ ..] => said(StartupPacket::read(body)),
         [b'p', body @ ..] => said(message::read_sasl_start(body)),
         [kind, body @ ..] => match Message::read(*kind, body) {
             Ok(Message::Query(text) | Message::Parse { text, .. }) => said(command::read_all(text)),

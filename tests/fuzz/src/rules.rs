@@ -6,7 +6,7 @@ use tollgate_procedures::{
     Registry,
     registry::check_pack,
     rules::language::{
-        Compiler, Entity, EventHistory, ExpressionError, ExpressionId, Facts, Names, Observations, Program,
+        Compiler, Entity, EventHistory, ExpressionError, ExpressionId, RuleInputs, Names, Observations, Program,
         Truth, Variable,
     },
     testing::Database,
@@ -82,7 +82,7 @@ impl World {
     }
 }
 
-impl Facts for World {
+impl RuleInputs for World {
     fn is_known(&self, _: usize) -> bool {
         true
     }

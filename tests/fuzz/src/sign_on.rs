@@ -1,7 +1,7 @@
 //! What comes with a single sign-on: the provider's keys, and on the next line a token.
 
 use super::{Decoder, said, text};
-use tollgate::security::token::{self, Expectation, KeySet};
+use tollgate::security::token::{self, ExpectedClaims, KeySet};
 
 /// Node's cryptography has made both.
 const KEYS: &str = r#"{"keys":[{"kty":"EC","x":"wN9q3bSPqsy4TdPDIGkNcrhZnjYMcEjWUGxjz94kfbk","y":"JxyloHFT_VSSV-IL6sDj1vwaYg3BPWDLHulxCOTS_uw","crv":"P-256"}]}"#;
@@ -13,7 +13,7 @@ pub(super) const OIDC_TOKEN: Decoder = Decoder {
         let text = text(bytes);
         let (keys, token) = text.split_once('\n').unwrap_or((KEYS, &text));
         let keys: KeySet = serde_json::from_str(keys).unwrap_or_default();
-        let claims = token::verify(token, &keys, Expectation { issuer: "i", audience: "a", now_s: 0.0 });
+        let claims = token::verify(token, &keys, ExpectedClaims { issuer: "i", audience: "a", now_s: 0.0 });
         assert!(claims.is_err() || token == TOKEN, "no other token has that signature");
         said(claims)
     },

@@ -8,8 +8,8 @@ use tollgate::{
     cli::rows_of_csv,
     config::Config,
     tools::{
-        client::declared::Declared,
-        replay::{places::Places, survey::Survey, tap},
+        client::declared::DeclaredField,
+        replay::{places::Locations, survey::Survey, tap},
     },
     wire::http,
 };
@@ -17,12 +17,12 @@ use tollgate_schema::{
     catalog::Catalog,
     codec::ParamReader,
     ddl,
-    store::{Frozen, Store},
+    store::{ReadSnapshot, Store},
     types::Type,
     value::{Value, convert},
 };
 use tollgate_sql::{
-    ChangeSize, Environment, Partitions, PlanBudget, Script, Setting, SqlError, Statement, Usage, plan,
+    ChangeSize, Environment, Partitions, PlanBudget, Script, PlanContext, SqlError, Statement, Usage, plan,
 };
 
 pub(super) const VALUE: Decoder = Decoder {
@@ -240,7 +240,7 @@ fn small_budget() -> impl FnMut(Usage) -> Result<(), SqlError> {
 
 /// Plans a text, and runs it for a while on a few of the metro's rows.
 fn sql_text(bytes: &[u8]) -> String {
-    static METRO: OnceLock<(Arc<Catalog>, Frozen)> = OnceLock::new();
+    static METRO: OnceLock<(Arc<Catalog>, ReadSnapshot)> = OnceLock::new();
     let (catalog, rows) = METRO.get_or_init(|| {
         let catalog = Arc::new(ddl::parse(store::METRO).expect("metro's own schema"));
         (catalog.clone(), store::filled(&catalog).freeze())
@@ -254,7 +254,7 @@ fn sql_text(bytes: &[u8]) -> String {
     let watch = &mut small_budget();
     let environment =
         &mut Environment { parameters: &[], now_us: 0, ring: None, memory_bytes: 1 << 20, watch };
-    let setting = Setting { values: Some(&[]), ..Setting::new(catalog) };
+    let setting = PlanContext { values: Some(&[]), ..PlanContext::new(catalog) };
     let mut run = |statement| match statement {
         Statement::Query(query) => query.answer(Partitions::Frozen(&[rows]), environment, 1_000).map(drop),
         Statement::Write(write) => {
@@ -262,7 +262,7 @@ fn sql_text(bytes: &[u8]) -> String {
         }
     };
     let plans =
-        plan(&script, &setting).and_then(|_| plan(&script, &Setting { has_indexes: false, ..setting }));
+        plan(&script, &setting).and_then(|_| plan(&script, &PlanContext { has_indexes: false, ..setting }));
     said(plans.and_then(|plans| plans.statements.into_iter().try_for_each(&mut run)))
 }
 
@@ -381,13 +381,13 @@ pub(super) const CSV: Decoder = Decoder {
             Type::Varchar { max: 20, in_bytes: false },
             Type::Varbinary { max: 20 },
         ];
-        let column = |(number, declared_type)| Declared {
+        let column = |(number, declared_type)| DeclaredField {
             name: format!("C{number}"),
             declared_type,
             default: None,
             default_now: false,
         };
-        let columns: Vec<Declared> = (0..).zip(types).map(column).collect();
+        let columns: Vec<DeclaredField> = (0..).zip(types).map(column).collect();
         let rows = rows_of_csv(&columns, bytes);
         if let Ok(rows) = &rows {
             assert!(rows.iter().all(|row| row.len() == columns.len()), "a row has a value for each column");
@@ -446,8 +446,8 @@ fn tfl_lines(bytes: &[u8]) -> String {
     }
     let known = ["Osterley", "Heathrow Terminal 5", "King's Cross St. Pancras"].map(str::to_string).into();
     let places = [
-        Places::new(&survey.stations, &survey.bus_routes, None),
-        Places::new(&survey.stations, &survey.bus_routes, Some(&known)),
+        Locations::new(&survey.stations, &survey.bus_routes, None),
+        Locations::new(&survey.stations, &survey.bus_routes, Some(&known)),
     ];
     for tap in lines.iter().filter_map(|line| tap::read(line).ok()) {
         assert!(places[0].id(tap.place).is_some(), "every place that is named has an id");

@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 use tollgate::{
-    tools::client::Answer,
+    tools::client::CallResponse,
     wire::volt::{
         invocation::Invocation,
         login::{LoginReply, LoginRequest},
@@ -21,10 +21,10 @@ use tollgate_procedures::{
         logs::{LogAppend, LogTrim},
         topics::NumbersTake,
     },
-    own_call::OwnCall,
+    own_call::SystemCall,
     parameter::partition_of,
     procedure::Code,
-    registry::Registered,
+    registry::RegisteredProcedure,
 };
 use tollgate_schema::{
     catalog::Catalog,
@@ -212,7 +212,7 @@ fn small_table() -> Vec<u8> {
 pub(super) const RESPONSE: Decoder = Decoder {
     name: "volt_response",
     target: |bytes| match Response::read(bytes) {
-        Ok(response) => said(Answer::of(&response)),
+        Ok(response) => said(CallResponse::of(&response)),
         Err(error) => error.to_string(),
     },
     seeds: || {
@@ -301,7 +301,7 @@ pub(super) fn number(name: &str) -> u8 {
 }
 
 /// The procedure that an input's first byte says.
-pub(super) fn procedure(number: u8) -> &'static Registered {
+pub(super) fn procedure(number: u8) -> &'static RegisteredProcedure {
     let procedures = registry().procedures();
     &procedures[usize::from(number) % procedures.len()]
 }
@@ -363,7 +363,7 @@ fn procedure_seeds() -> Vec<Vec<u8>> {
 
 /// Calls of the server's own procedures, which have a form of their own.
 fn own_seeds() -> [Vec<u8>; 4] {
-    fn seed<C: OwnCall>(call: &C) -> Vec<u8> {
+    fn seed<C: SystemCall>(call: &C) -> Vec<u8> {
         let mut bytes = vec![number(C::NAME)];
         call.write(&mut bytes);
         bytes
@@ -432,7 +432,7 @@ fn procedure_call(bytes: &[u8]) -> String {
     said(outcome)
 }
 
-fn called(registered: &Registered, params: &[u8], stores: &mut [Store; 2]) -> Result<(), Abort> {
+fn called(registered: &RegisteredProcedure, params: &[u8], stores: &mut [Store; 2]) -> Result<(), Abort> {
     let mut tables = Vec::new();
     let mut results = Results::new(&mut tables);
     let now_us = 1_700_000_000_000_000;

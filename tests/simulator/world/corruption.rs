@@ -11,7 +11,7 @@ use tollgate::node::log_repair;
 use tollgate_cluster::{
     DatabaseId,
     consensus::Frame,
-    disk::{FaultyDisk, Keep},
+    disk::{FaultyDisk, CrashRetention},
     log::{self, RecordSummary},
 };
 
@@ -106,7 +106,7 @@ impl World {
 
     /// Returns a copy of a stopped member's disk with one bit of the record flipped.
     fn with_flipped_bit(&mut self, member: usize, record: &RecordSummary) -> FaultyDisk {
-        let disk = self.members[member].disk.after_crash(Keep::Everything, self.rng.random());
+        let disk = self.members[member].disk.after_crash(CrashRetention::Everything, self.rng.random());
         let at = self.rng.random_range(0..RECORD_HEADER_BYTES + record.payload_bytes as u64);
         disk.flip_bit(&Path::new(LOG).join(&record.file), record.offset + at, self.rng.random_range(0..8));
         disk

@@ -102,7 +102,7 @@ fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Res
 mod tests {
     use super::*;
     use crate::load::tally::Counts;
-    use crate::transit::judge::Judge;
+    use crate::transit::judge::ReferenceModel;
 
     #[test]
     #[ignore = "requires Java; run by `cargo xtask compat`"]
@@ -121,7 +121,7 @@ mod tests {
         let figures = run(&plan).unwrap();
         let Figures { accepted, rejected, fraud, errors: failed, .. } = figures;
         let counts = Counts { accepted, rejected, fraud, failed };
-        let (mut stream, mut judge) = (TapStream::new(plan.seed, population), Judge::new(population));
+        let (mut stream, mut judge) = (TapStream::new(plan.seed, population), ReferenceModel::new(population));
         let mut expected = Counts::default();
         for _ in 0..counts.total() {
             expected.add(judge.judge(&stream.next_tap()).0);

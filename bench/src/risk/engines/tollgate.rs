@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use anyhow::Context as _;
 use tollgate_procedures::rules::language::{
-    Compiler, Entity, EventHistory, ExpressionId, Facts, Names, Observations, Program, Variable,
+    Compiler, Entity, EventHistory, ExpressionId, RuleInputs, Names, Observations, Program, Variable,
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -95,7 +95,7 @@ struct Payments<'a> {
     user: i64,
 }
 
-impl Facts for Payments<'_> {
+impl RuleInputs for Payments<'_> {
     fn is_known(&self, _entity: usize) -> bool {
         true
     }

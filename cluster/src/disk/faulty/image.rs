@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::Keep;
+use super::CrashRetention;
 use crate::random::SplitMix64;
 
 /// What a disk writes whole or not at all.
@@ -156,10 +156,10 @@ impl Image {
         self.durable_names.insert(path.to_path_buf(), inode);
     }
 
-    pub(super) fn after_crash(&self, keep: Keep, random: &mut SplitMix64) -> Self {
+    pub(super) fn after_crash(&self, keep: CrashRetention, random: &mut SplitMix64) -> Self {
         let mut names = self.durable_names.clone();
         for pending in &self.pending {
-            if keep == Keep::Everything || (keep == Keep::Subset && random.coin()) {
+            if keep == CrashRetention::Everything || (keep == CrashRetention::Subset && random.coin()) {
                 apply(&mut names, &pending.changes);
             }
         }
@@ -173,10 +173,10 @@ impl Image {
 }
 
 impl Inode {
-    fn after_crash(&self, keep: Keep, random: &mut SplitMix64) -> Vec<u8> {
+    fn after_crash(&self, keep: CrashRetention, random: &mut SplitMix64) -> Vec<u8> {
         let mut kept = self.durable.clone();
         let keeps =
-            |random: &mut SplitMix64| keep == Keep::Everything || (keep == Keep::Subset && random.coin());
+            |random: &mut SplitMix64| keep == CrashRetention::Everything || (keep == CrashRetention::Subset && random.coin());
         if let Some(cut_to) = self.cut_to
             && keeps(random)
         {
@@ -191,7 +191,7 @@ impl Inode {
                 copy_sector(&self.written, &mut kept, sector);
             }
         }
-        if keep == Keep::Everything {
+        if keep == CrashRetention::Everything {
             kept.resize(self.written.len(), 0);
         }
         kept
@@ -219,7 +219,7 @@ fn apply(names: &mut BTreeMap<PathBuf, usize>, changes: &[(PathBuf, Option<usize
 mod tests {
     use super::*;
 
-    fn content_after(image: &Image, keep: Keep, seed: u64) -> Option<Vec<u8>> {
+    fn content_after(image: &Image, keep: CrashRetention, seed: u64) -> Option<Vec<u8>> {
         let after = image.after_crash(keep, &mut SplitMix64::new(seed));
         after.find(Path::new("d/a")).ok().map(|inode| after.content(inode).to_vec())
     }
@@ -236,12 +236,12 @@ mod tests {
         let (mut image, inode) = linked();
         image.write(inode, 0, b"x");
         image.sync(inode);
-        assert_eq!(content_after(&image, Keep::Durable, 0), None);
+        assert_eq!(content_after(&image, CrashRetention::Durable, 0), None);
         image.sync_names(Path::new("d"));
-        assert_eq!(content_after(&image, Keep::Durable, 0), Some(b"x".to_vec()));
+        assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(b"x".to_vec()));
         image.change_names(NameChange::Rename { from: "d/a".into(), to: "d/b".into() }).unwrap();
-        assert_eq!(content_after(&image, Keep::Durable, 0), Some(b"x".to_vec()), "the rename is lost");
-        assert_eq!(content_after(&image, Keep::Everything, 0), None);
+        assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(b"x".to_vec()), "the rename is lost");
+        assert_eq!(content_after(&image, CrashRetention::Everything, 0), None);
     }
 
     #[test]
@@ -253,13 +253,13 @@ mod tests {
         image.write(inode, 0, &[2; 1024]);
         let mut seen = BTreeSet::new();
         for seed in 0..64 {
-            let kept = content_after(&image, Keep::Subset, seed).unwrap();
+            let kept = content_after(&image, CrashRetention::Subset, seed).unwrap();
             assert_eq!(kept.len(), 1024);
             assert!(kept[..512].iter().all(|&byte| byte == kept[0]), "a sector is whole");
             seen.insert((kept[0], kept[512]));
         }
         assert_eq!(seen.into_iter().collect::<Vec<_>>(), [(1, 1), (1, 2), (2, 1), (2, 2)]);
-        assert_eq!(content_after(&image, Keep::Durable, 0), Some(vec![1; 1024]));
+        assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(vec![1; 1024]));
     }
 
     #[test]
@@ -269,7 +269,7 @@ mod tests {
         image.write(inode, 0, b"x");
         image.forget_unsynced(inode);
         image.sync(inode);
-        assert_ne!(content_after(&image, Keep::Durable, 0), Some(b"x".to_vec()));
+        assert_ne!(content_after(&image, CrashRetention::Durable, 0), Some(b"x".to_vec()));
         assert_eq!(image.content(inode), b"x", "it still reads back");
     }
 
@@ -280,9 +280,9 @@ mod tests {
         image.write(inode, 0, &[7; 1000]);
         image.sync(inode);
         image.set_len(inode, 10);
-        assert_eq!(content_after(&image, Keep::Durable, 0), Some(vec![7; 1000]));
-        assert_eq!(content_after(&image, Keep::Everything, 0), Some(vec![7; 10]));
+        assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(vec![7; 1000]));
+        assert_eq!(content_after(&image, CrashRetention::Everything, 0), Some(vec![7; 10]));
         image.sync(inode);
-        assert_eq!(content_after(&image, Keep::Durable, 0), Some(vec![7; 10]));
+        assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(vec![7; 10]));
     }
 }

@@ -63,7 +63,7 @@ fn groups() -> impl Strategy<Value = Vec<GroupAppend>> {
     proptest::collection::vec(part, 0..4)
 }
 
-const PLACE: RecordPlace = RecordPlace { segment: 3, offset: 64, sequence: 9, synced: 8 };
+const PLACE: RecordLocation = RecordLocation { segment: 3, offset: 64, sequence: 9, synced: 8 };
 
 /// A segment with one record at [`PLACE`].
 fn segment_of(groups: &[GroupAppend]) -> Bytes {

@@ -4,9 +4,9 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn head(manifest: Vec<u8>) -> SnapshotHead {
+fn head(manifest: Vec<u8>) -> SnapshotHeader {
     let members = Membership { learners: vec![4], ..Membership::of_voters(&[1, 2, 3]) };
-    SnapshotHead {
+    SnapshotHeader {
         database: DatabaseId(7),
         group: 7,
         meta: SnapshotMeta { index: 11, term: 2, members },

@@ -6,8 +6,8 @@
 //! fraction of the memory.
 
 use super::{
-    Interlude, Labels, Past, Period, Progress,
-    chronology::{Change, Chronology, CommonPast, MarksDigest, PastDecision, event_mark, paced},
+    NestedProgress, Labels, HistorySnapshot, Period, Progress,
+    chronology::{Change, Chronology, SharedHistory, MarksDigest, PastDecision, event_mark, paced},
     deciding,
     figures::{Comparison, Sample},
 };
@@ -20,7 +20,7 @@ use crate::{
         buffers::Buffers,
         consequences::{self, set_columns},
         evaluation,
-        facts::{StoredFacts, Stores},
+        facts::{StoreInputs, Stores},
         guards::{self, ByRule},
         hex, labels,
         ledgers::{self, EntryState},
@@ -28,7 +28,7 @@ use crate::{
         model::{self, Rule, Ruleset},
         output_rows,
         own_tables::{Partitions, id_of},
-        stored::{Decided, StoredDecision},
+        stored::{IdentifiedDecision, StoredDecision},
         suppression,
     },
 };
@@ -60,7 +60,7 @@ pub struct Backtest<'a> {
 }
 
 /// What has come of one policy so far.
-struct Trial<'a> {
+struct PolicyResults<'a> {
     policy: &'a Policy,
     /// The rules that a deployment would leave demoted.
     demoted: Vec<&'a str>,
@@ -76,15 +76,15 @@ const FEW_ROWS: usize = 10_000;
 
 impl Backtest<'_> {
     /// The result, as docs/RULES_AT_NOON.md describes it.
-    pub fn run(&self, past: &Past<'_>, progress: &mut dyn Progress) -> Result<Json, Abort> {
+    pub fn run(&self, past: &HistorySnapshot<'_>, progress: &mut dyn Progress) -> Result<Json, Abort> {
         let all = self.candidate.map_or_else(|| self.in_force.clone(), CompiledCatalog::policies);
         let policies = deciding(&all, self.pack)?;
-        let common = CommonPast::new(past, &policies, &self.period, progress)?;
+        let common = SharedHistory::new(past, &policies, &self.period, progress)?;
         let mut trials: Vec<_> = policies.iter().map(|policy| self.trial(policy)).collect();
         if self.goes_by_partition(past, &policies, &common) {
             progress.begin("judging", Some(past.decisions() as u64));
             for partition in past.partitions() {
-                let replay = self.prepare(&partition, &common, &mut trials, &mut Interlude(progress))?;
+                let replay = self.prepare(&partition, &common, &mut trials, &mut NestedProgress(progress))?;
                 progress.advance((partition.decisions() - replay.chronology.decisions.len()) as u64)?;
                 replay.run(&mut trials, progress)?;
             }
@@ -96,19 +96,19 @@ impl Backtest<'_> {
         Ok(self.result(trials))
     }
 
-    fn trial<'p>(&self, policy: &'p Policy) -> Trial<'p> {
+    fn trial<'p>(&self, policy: &'p Policy) -> PolicyResults<'p> {
         let in_force = self.in_force.get(self.pack, &policy.id.name).filter(|_| !self.reinstates);
         let demoted = in_force
             .iter()
             .flat_map(|known| guards::demoted_in(&policy.logic, known))
             .map(|(rule, _)| &*policy.logic.rules[rule].name);
         let (labels, comparison, buffers) = Default::default();
-        Trial { policy, demoted: demoted.collect(), labels, comparison, differing: 0, buffers }
+        PolicyResults { policy, demoted: demoted.collect(), labels, comparison, differing: 0, buffers }
     }
 
     /// Whether partitions can be replayed apart, and that pays: each needs all lists and replicated tables.
     /// Without a candidate they can't: which rules were in force shows only when all decisions are read.
-    fn goes_by_partition(&self, past: &Past<'_>, policies: &[&Policy], common: &CommonPast<'_>) -> bool {
+    fn goes_by_partition(&self, past: &HistorySnapshot<'_>, policies: &[&Policy], common: &SharedHistory<'_>) -> bool {
         let Some(candidate) = self.candidate else { return false };
         let key_of = |table: &TableDef| table.partition_column.map(|key| table.columns[key].name.clone());
         let mut common_rows = common.lists.len();
@@ -128,9 +128,9 @@ impl Backtest<'_> {
     /// Reads all that the replay of some partitions needs. The trials get the labels of their events.
     fn prepare<'v>(
         &self,
-        past: &Past<'v>,
-        common: &CommonPast<'v>,
-        trials: &mut [Trial<'_>],
+        past: &HistorySnapshot<'v>,
+        common: &SharedHistory<'v>,
+        trials: &mut [PolicyResults<'_>],
         progress: &mut dyn Progress,
     ) -> Result<Replay<'v>, Abort> {
         let policies: Vec<_> = trials.iter().map(|trial| trial.policy).collect();
@@ -167,7 +167,7 @@ impl Backtest<'_> {
 
     fn former_policies(
         &self,
-        past: &Past<'_>,
+        past: &HistorySnapshot<'_>,
         chronology: &Chronology<'_>,
     ) -> Result<FxHashMap<Ruleset, Vec<Policy>>, Abort> {
         let compile = |ruleset: &Ruleset| {
@@ -182,9 +182,9 @@ impl Backtest<'_> {
         chronology.rulesets.iter().filter(|_| self.candidate.is_none()).map(compile).collect()
     }
 
-    fn result(&self, trials: Vec<Trial<'_>>) -> Json {
+    fn result(&self, trials: Vec<PolicyResults<'_>>) -> Json {
         let (mut policies, mut guards) = (Vec::new(), ByRule::new());
-        for Trial { policy, mut comparison, differing, .. } in trials {
+        for PolicyResults { policy, mut comparison, differing, .. } in trials {
             comparison.after.include(policy);
             let expected = self.expected_declines(policy, &comparison);
             guards.extend((!expected.is_empty()).then(|| (policy.id.name.clone(), expected)));
@@ -217,7 +217,7 @@ struct Replay<'v> {
 
 impl Replay<'_> {
     /// Each decision of the chronology is a step.
-    fn run(mut self, trials: &mut [Trial<'_>], progress: &mut dyn Progress) -> Result<(), Abort> {
+    fn run(mut self, trials: &mut [PolicyResults<'_>], progress: &mut dyn Progress) -> Result<(), Abort> {
         let Chronology { decisions, changes, .. } = &self.chronology;
         let policies: Vec<_> = trials.iter().map(|trial| trial.policy).collect();
         let end = decisions.iter().rposition(|decision| decision.is_in_period).map_or(0, |last| last + 1);
@@ -269,7 +269,7 @@ impl Sandbox {
     /// `policies` begins with those of the chronology.
     fn load(
         &mut self,
-        past: &Past<'_>,
+        past: &HistorySnapshot<'_>,
         policies: &[&Policy],
         chronology: &Chronology<'_>,
         progress: &mut dyn Progress,
@@ -355,10 +355,10 @@ impl Sandbox {
     fn decide(
         &mut self,
         kept: &PastDecision<'_>,
-        trial: &mut Trial<'_>,
+        trial: &mut PolicyResults<'_>,
         former: &FxHashMap<Ruleset, Vec<Policy>>,
     ) -> Result<(), Abort> {
-        let mut decided = Decided { id: kept.id(), decision: StoredDecision::read(kept.bytes())? };
+        let mut decided = IdentifiedDecision { id: kept.id(), decision: StoredDecision::read(kept.bytes())? };
         let decision = &mut decided.decision;
         let of_its_time = former
             .get(&decision.ruleset)
@@ -372,7 +372,7 @@ impl Sandbox {
             self.restore_rows(policy, decision);
             let (store, event, at_us) = (&self.store, &decision.event, decision.at_us);
             let (facts, buffers) = (
-                StoredFacts::new(&policy.sources, Stores::unwatched(store, &[], now_us), event),
+                StoreInputs::new(&policy.sources, Stores::unwatched(store, &[], now_us), event),
                 &mut trial.buffers,
             );
             let (judgement, found) = match of_its_time {
@@ -446,11 +446,11 @@ fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {
     tables
 }
 
-/// The rows of a policy's table for which no decision is kept, in the order of [`Past::rows`]. Most tables
+/// The rows of a policy's table for which no decision is kept, in the order of [`HistorySnapshot::rows`]. Most tables
 /// have none, and their digest says so. For the others two sorted lists are compared: a lookup for each row
 /// would miss the cache.
 fn undecided_rows<'v>(
-    past: &Past<'v>,
+    past: &HistorySnapshot<'v>,
     id: TableId,
     policy: &Policy,
     policies: &[&Policy],

@@ -1,7 +1,7 @@
 //! All that a pack's rules could see, in the order in which it happened: decisions, labels, and changes of
 //! lists and ledgers. A transaction is later than all before it in its partitions, so its time is that order.
 
-use super::{Past, Period, Progress, rows_of};
+use super::{HistorySnapshot, Period, Progress, rows_of};
 use crate::{
     abort::Abort,
     builtin::tables::{
@@ -15,7 +15,7 @@ use crate::{
         lists,
         model::{DecisionId, Ruleset, text_of},
         own_tables::id_of,
-        stored::DecisionHead,
+        stored::DecisionHeader,
     },
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
@@ -129,8 +129,8 @@ pub(super) fn paced<T, K: Ord>(
 
 impl<'v> Chronology<'v> {
     pub(super) fn new(
-        past: &Past<'v>,
-        common: &CommonPast<'v>,
+        past: &HistorySnapshot<'v>,
+        common: &SharedHistory<'v>,
         policies: &[&Policy],
         period: &Period,
         progress: &mut dyn Progress,
@@ -140,7 +140,7 @@ impl<'v> Chronology<'v> {
         chronology.decisions.reserve_exact(past.decisions());
         past.visit_decisions(progress, |row| {
             let (strings, row) = (row.tail, TollgateDecisionsRef::from(row));
-            let decision = DecisionHead::read(row.decision())?;
+            let decision = DecisionHeader::read(row.decision())?;
             let Some(position) = policy_position(policies, &decision) else { return Ok(()) };
             let (policy, is_in_period) = (policies[position], period.contains(&decision.at_us));
             let key = &decision.value_at(&policy.event, policy.home())?;
@@ -175,7 +175,7 @@ impl<'v> Chronology<'v> {
         for (_, decision) in self.with_prefetch() {
             progress.step()?;
             let (policy, head) =
-                (policies[usize::from(decision.policy)], DecisionHead::read(decision.bytes())?);
+                (policies[usize::from(decision.policy)], DecisionHeader::read(decision.bytes())?);
             marks.push(event_mark(policy, head.at_us, &head.value_at(&policy.event, policy.home())?));
         }
         Ok(marks)
@@ -189,7 +189,7 @@ impl<'v> Chronology<'v> {
         })
     }
 
-    fn add_labels(&mut self, past: &Past<'v>, progress: &mut dyn Progress) {
+    fn add_labels(&mut self, past: &HistorySnapshot<'v>, progress: &mut dyn Progress) {
         let [labels, decisions] =
             [TollgateLabels::ID, TollgateDecisions::ID].map(|id| past.tables.number(id));
         let ids = past.rows(labels).map(|row| id_of(TollgateLabelsRef::from(row).id()));
@@ -217,7 +217,7 @@ impl<'v> Chronology<'v> {
         }
     }
 
-    fn add_ledgers(&mut self, past: &Past<'v>, common: &CommonPast<'_>, pack: &str) {
+    fn add_ledgers(&mut self, past: &HistorySnapshot<'v>, common: &SharedHistory<'_>, pack: &str) {
         for row in past.own_rows(TollgateLedgers::ID) {
             let entry = TollgateLedgersRef::from(row);
             if common.is_done_again(entry.at(), entry.decision().map(id_of)) {
@@ -229,39 +229,39 @@ impl<'v> Chronology<'v> {
     }
 }
 
-fn policy_position(policies: &[&Policy], decision: &DecisionHead<'_>) -> Option<usize> {
+fn policy_position(policies: &[&Policy], decision: &DecisionHeader<'_>) -> Option<usize> {
     policies.iter().position(|policy| policy.id.name == decision.policy && policy.id.pack == decision.pack)
 }
 
 /// What no partition knows by itself: former rules may have written to others.
 #[derive(Default)]
-pub(super) struct CommonPast<'v> {
+pub(super) struct SharedHistory<'v> {
     /// The changes of lists, but for those that are done again.
     pub(super) lists: Vec<(i64, Change<'v>)>,
     /// The times and ids of the decisions that are judged again, as far as lists or ledgers may name them.
     writers: FxHashSet<(i64, DecisionId)>,
 }
 
-impl<'v> CommonPast<'v> {
+impl<'v> SharedHistory<'v> {
     /// `past`: all partitions.
     pub(super) fn new(
-        past: &Past<'v>,
+        past: &HistorySnapshot<'v>,
         policies: &[&Policy],
         period: &Period,
         progress: &mut dyn Progress,
-    ) -> Result<CommonPast<'v>, Abort> {
+    ) -> Result<SharedHistory<'v>, Abort> {
         progress.begin("reading lists and ledgers", None);
         let ledgers = past.own_rows(TollgateLedgers::ID).map(TollgateLedgersRef::from);
         let writes = ledgers
             .map(|entry| entry.decision().map(|_| entry.at()))
             .chain(listings(past).map(|listing| listing.decision.map(|_| listing.at_us)));
         let times_us: FxHashSet<i64> = writes.inspect(|_| progress.pace()).flatten().collect();
-        let mut common = CommonPast::default();
+        let mut common = SharedHistory::default();
         if !times_us.is_empty() {
             past.visit(past.tables.number(TollgateDecisions::ID), false, progress, |row| {
                 let row = TollgateDecisionsRef::from(row);
                 if times_us.contains(&row.at()) {
-                    let head = DecisionHead::read(row.decision())?;
+                    let head = DecisionHeader::read(row.decision())?;
                     if period.contains(&head.at_us) && policy_position(policies, &head).is_some() {
                         common.writers.insert((row.at(), id_of(row.id())));
                     }
@@ -296,7 +296,7 @@ struct Listing<'v> {
     removed_us: Option<i64>,
 }
 
-fn listings<'v>(past: &Past<'v>) -> impl Iterator<Item = Listing<'v>> {
+fn listings<'v>(past: &HistorySnapshot<'v>) -> impl Iterator<Item = Listing<'v>> {
     let present = rows_of(&past.views[0], past.tables.number(TollgateLists::ID));
     let present = present.map(TollgateListsRef::from).map(|row| Listing {
         list: row.list(),

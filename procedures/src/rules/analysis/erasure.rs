@@ -1,7 +1,7 @@
 //! Forgets somebody: finds the rows that a pack has about an entity, and deletes them. To search again, and
 //! find nothing, is the proof. Never knows: the log, snapshots and backups.
 
-use super::{Past, Progress, rows_of};
+use super::{HistorySnapshot, Progress, rows_of};
 use crate::{
     abort::Abort,
     builtin::{
@@ -20,7 +20,7 @@ use crate::{
         model::{DecisionId, EntityPath, ListUse, text_of},
         own_tables::id_of,
         parse_id,
-        stored::DecisionHead,
+        stored::DecisionHeader,
     },
     transaction::MultiTx,
 };
@@ -89,7 +89,7 @@ own_call! {
 
 /// What a search has found.
 #[derive(Default)]
-pub struct Traces {
+pub struct ErasureMatches {
     pub fingerprint: u32,
     /// Decisions come last: what is kept beside them is found by them, should the erasure be cut short.
     pub rows: Vec<Trace>,
@@ -107,15 +107,15 @@ type DecisionIds = FxHashSet<DecisionId>;
 
 /// Two events with one id get two decisions of one id if they come to different partitions, so a decision is
 /// known by both.
-type DecisionPlaces = FxHashSet<(u16, DecisionId)>;
+type DecisionLocations = FxHashSet<(u16, DecisionId)>;
 
 struct Search<'a, 'v> {
-    past: &'a Past<'v>,
+    past: &'a HistorySnapshot<'v>,
     progress: &'a mut dyn Progress,
     key: String,
     /// The key once more, unless the reasons of its decisions may have that word without meaning it.
     word: Option<String>,
-    traces: Traces,
+    traces: ErasureMatches,
 }
 
 /// The columns that have the entity's key. It may be the payer in one policy and the payee in another.
@@ -149,12 +149,12 @@ impl<'p> KeyColumns<'p> {
 
 /// All that a pack has about the entity of that name and key.
 pub fn search(
-    past: &Past<'_>,
+    past: &HistorySnapshot<'_>,
     policies: &Policies,
     pack: &PackDef,
     (entity, key): (&str, &str),
     progress: &mut dyn Progress,
-) -> Result<Traces, Abort> {
+) -> Result<ErasureMatches, Abort> {
     let all = || {
         policies
             .of_pack(&pack.name)
@@ -169,7 +169,7 @@ pub fn search(
         return Err(Abort::user(format!("the key is empty: say which {entity} is to be erased")));
     }
     progress.begin("searching", None);
-    let traces = Traces { fingerprint: fingerprint(past.catalog()), ..Traces::default() };
+    let traces = ErasureMatches { fingerprint: fingerprint(past.catalog()), ..ErasureMatches::default() };
     let key = first.key(key)?.to_string();
     let columns = KeyColumns::new(&paths);
     let word = Some(key.clone()).filter(|key| is_meant_in_reasons(key, pack));
@@ -272,7 +272,7 @@ impl Search<'_, '_> {
         pack: &PackDef,
         paths: &[(&Policy, &EntityPath)],
         columns: &KeyColumns<'_>,
-    ) -> Result<DecisionPlaces, Abort> {
+    ) -> Result<DecisionLocations, Abort> {
         // A decision of a policy in force goes if its event's row does.
         let key_values = |policy: &Policy| {
             let columns =
@@ -284,13 +284,13 @@ impl Search<'_, '_> {
         let in_force =
             Vec::from_iter(policies.of_pack(&pack.name).map(|policy| (&**policy, key_values(policy))));
         let former = Vec::from_iter(paths.iter().map(|(policy, path)| (*policy, vec![path.value])));
-        let mut decisions = DecisionPlaces::default();
+        let mut decisions = DecisionLocations::default();
         for (partition, view) in (0..).zip(self.past.views) {
             for row in
                 rows_of(view, self.past.tables.number(TollgateDecisions::ID)).map(TollgateDecisionsRef::from)
             {
                 self.progress.step()?;
-                let decision = DecisionHead::read(row.decision())?;
+                let decision = DecisionHeader::read(row.decision())?;
                 let is_own = decision.pack == pack.name;
                 let known = in_force.iter().find(|(policy, _)| is_own && policy.id.name == decision.policy);
                 // The pack or the policy may have had another name.
@@ -360,7 +360,7 @@ impl Search<'_, '_> {
     }
 
     /// With all that is kept beside them.
-    fn decisions(&mut self, decisions: &DecisionPlaces) -> Result<(), Abort> {
+    fn decisions(&mut self, decisions: &DecisionLocations) -> Result<(), Abort> {
         for table in [TollgateLabels::ID, TollgateTimers::ID, TollgateReviews::ID, TollgateDecisions::ID] {
             // All begin with the decision's id.
             self.table_by_partition(self.past.tables.number(table), |partition, row| {

@@ -96,12 +96,12 @@ impl Total {
 
 /// Some events, and the frauds among them.
 #[derive(Clone, Copy, Default)]
-struct Catch {
+struct FraudTotals {
     all: Total,
     frauds: Total,
 }
 
-impl Catch {
+impl FraudTotals {
     fn add(&mut self, sample: &Sample<'_>) {
         self.all.add(sample);
         if sample.is_fraud {
@@ -109,7 +109,7 @@ impl Catch {
         }
     }
 
-    fn to_json(self, of: Catch) -> Json {
+    fn to_json(self, of: FraudTotals) -> Json {
         let share =
             |whole: u64| (whole > 0).then(|| (self.frauds.events as f64 / whole as f64 * 1e4).round() / 1e4);
         json!({
@@ -125,8 +125,8 @@ impl Catch {
 }
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct RuleFigures {
-    hits: Catch,
+pub(super) struct RuleMetrics {
+    hits: FraudTotals,
     /// Hits in events that were not accepted.
     pub(super) declines: u64,
     /// Frauds that no other rule spoke against.
@@ -137,14 +137,14 @@ pub(super) struct RuleFigures {
 /// How good one version of a policy was.
 #[derive(Default)]
 pub(super) struct Scorecard {
-    all: Catch,
-    declined: Catch,
+    all: FraudTotals,
+    declined: FraudTotals,
     reviews: u64,
     /// Those that had events.
     days: FxHashSet<i64>,
     /// The times of the first event and of the last.
     pub(super) times_us: Option<(i64, i64)>,
-    pub(super) rules: FxHashMap<String, RuleFigures>,
+    pub(super) rules: FxHashMap<String, RuleMetrics>,
     missed: Examples,
 }
 
@@ -189,7 +189,7 @@ impl Scorecard {
         self.all.frauds.events
     }
 
-    pub(super) fn rule(&self, name: &str) -> RuleFigures {
+    pub(super) fn rule(&self, name: &str) -> RuleMetrics {
         self.rules.get(name).copied().unwrap_or_default()
     }
 

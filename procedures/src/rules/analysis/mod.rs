@@ -14,7 +14,7 @@ pub mod report;
 use super::{
     Policy,
     decisions::KeptRuleset,
-    model::{DecisionId, OwnTables, Ruleset, text_of},
+    model::{DecisionId, SystemTables, Ruleset, text_of},
 };
 use crate::{
     abort::Abort,
@@ -27,7 +27,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableId},
     record::column_value,
     row::RowRef,
-    store::{Frozen, RowCow, prefetch_bytes},
+    store::{ReadSnapshot, RowCow, prefetch_bytes},
     value::Value,
 };
 
@@ -46,9 +46,9 @@ pub trait Progress {
 }
 
 /// For work in between, whose parts and steps are not told: a bar that begins again and again says nothing.
-struct Interlude<'p>(&'p mut dyn Progress);
+struct NestedProgress<'p>(&'p mut dyn Progress);
 
-impl Progress for Interlude<'_> {
+impl Progress for NestedProgress<'_> {
     fn begin(&mut self, _: &'static str, _: Option<u64>) {}
 
     fn advance(&mut self, _: u64) -> Result<(), Abort> {
@@ -84,20 +84,20 @@ impl Labels {
     }
 }
 
-/// Partitions at one moment: all of them, or one of its [`Past::partitions`].
-pub struct Past<'v> {
-    views: &'v [Frozen],
-    tables: OwnTables,
+/// Partitions at one moment: all of them, or one of its [`HistorySnapshot::partitions`].
+pub struct HistorySnapshot<'v> {
+    views: &'v [ReadSnapshot],
+    tables: SystemTables,
 }
 
-impl<'v> Past<'v> {
-    pub fn new(views: &'v [Frozen]) -> Past<'v> {
-        Past { views, tables: OwnTables::new(views[0].catalog()) }
+impl<'v> HistorySnapshot<'v> {
+    pub fn new(views: &'v [ReadSnapshot]) -> HistorySnapshot<'v> {
+        HistorySnapshot { views, tables: SystemTables::new(views[0].catalog()) }
     }
 
     /// Each partition by itself, with the replicated tables.
-    fn partitions(&self) -> impl Iterator<Item = Past<'v>> {
-        self.views.chunks(1).map(Past::new)
+    fn partitions(&self) -> impl Iterator<Item = HistorySnapshot<'v>> {
+        self.views.chunks(1).map(HistorySnapshot::new)
     }
 
     fn catalog(&self) -> &'v Arc<Catalog> {
@@ -105,7 +105,7 @@ impl<'v> Past<'v> {
     }
 
     /// Those that have each row of a table once.
-    fn views_of(&self, table: TableId) -> &'v [Frozen] {
+    fn views_of(&self, table: TableId) -> &'v [ReadSnapshot] {
         if self.catalog().is_replicated(table) { &self.views[..1] } else { self.views }
     }
 
@@ -114,7 +114,7 @@ impl<'v> Past<'v> {
         self.views_of(table).iter().flat_map(move |view| rows_of(view, table))
     }
 
-    /// Shows the rows of a table in no order, which is several times quicker than [`Past::rows`]. Each is a
+    /// Shows the rows of a table in no order, which is several times quicker than [`HistorySnapshot::rows`]. Each is a
     /// step. Strings lie apart from their rows, so those of a page are asked for ahead if they are wanted.
     fn visit(
         &self,
@@ -190,7 +190,7 @@ impl<'v> Past<'v> {
 }
 
 /// Only views make their rows as they are read.
-fn rows_of(view: &Frozen, table: TableId) -> impl Iterator<Item = RowRef<'_>> {
+fn rows_of(view: &ReadSnapshot, table: TableId) -> impl Iterator<Item = RowRef<'_>> {
     view.scan(table).filter_map(|row| match row {
         RowCow::Stored(row) => Some(row),
         RowCow::Made(_) => None,

@@ -2,7 +2,7 @@
 //! how the reviewers are doing. Nothing is judged again: it is a count of kept decisions and of labels.
 
 use super::{
-    Labels, Past, Period, Progress, deciding,
+    Labels, HistorySnapshot, Period, Progress, deciding,
     figures::{Comparison, Sample, Scorecard},
 };
 use crate::{
@@ -26,7 +26,7 @@ const IDLE_US: i64 = 90 * MICROS_PER_DAY;
 
 /// The report on a pack, as docs/RULES_AT_NOON.md describes it.
 pub fn run(
-    past: &Past<'_>,
+    past: &HistorySnapshot<'_>,
     policies: &Policies,
     pack: &str,
     period: &Period,
@@ -76,7 +76,7 @@ impl Report {
     }
 
     /// Those of the rules that were in force for no fraud: nobody can tell what they earn.
-    fn untried_rules<'r>(&self, past: &Past<'_>, policy: &Policy, mut names: Vec<&'r str>) -> Vec<&'r str> {
+    fn untried_rules<'r>(&self, past: &HistorySnapshot<'_>, policy: &Policy, mut names: Vec<&'r str>) -> Vec<&'r str> {
         let mut rulesets = self.versions.iter().filter(|(_, version)| version.frauds() > 0);
         while !names.is_empty()
             && let Some((ruleset, _)) = rulesets.next()
@@ -89,7 +89,7 @@ impl Report {
         names
     }
 
-    fn into_json(mut self, past: &Past<'_>, policy: &Policy) -> Json {
+    fn into_json(mut self, past: &HistorySnapshot<'_>, policy: &Policy) -> Json {
         self.all.include(policy);
         self.versions.entry(policy.id.ruleset).and_modify(|in_force| in_force.include(policy));
         let since_us = self.all.times_us.map(|(_, last_us)| last_us.saturating_sub(IDLE_US));
@@ -135,7 +135,7 @@ struct Reviewer {
     took_us: Vec<i64>,
 }
 
-fn queue(past: &Past<'_>, policy: &Policy, labels: &Labels) -> Json {
+fn queue(past: &HistorySnapshot<'_>, policy: &Policy, labels: &Labels) -> Json {
     let (mut states, mut oldest_us) = ([0_u64; reviews::STATES.len()], i64::MAX);
     let mut reviewers: BTreeMap<&str, Reviewer> = BTreeMap::new();
     let reviews = past.own_rows(TollgateReviews::ID).map(TollgateReviewsRef::from);

@@ -1,7 +1,7 @@
 //! Keeps numbers out that would make a rule overflow. Such a rule hits, so one enormous payment would
 //! have all others of its merchant refused for as long as it is in the window.
 
-use crate::rules::model::{Fill, Policy};
+use crate::rules::model::{ColumnSource, Policy};
 use rustc_hash::FxHashSet;
 use tollgate_schema::catalog::Catalog;
 
@@ -19,7 +19,7 @@ pub(super) fn bound(catalog: &Catalog, policies: &mut [Policy]) {
     }
     for event in policies.iter_mut().map(|policy| &mut policy.event) {
         for (column, fill) in event.fills.iter().enumerate() {
-            if let Fill::Value(value) = fill
+            if let ColumnSource::Value(value) = fill
                 && let Some(bounds) = event.bounds.get_mut(*value)
                 && columns.contains(&(event.table, column))
             {

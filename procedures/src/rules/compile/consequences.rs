@@ -7,7 +7,7 @@ use crate::{
     rules::{
         definition::{LedgerDefinition, Members, PolicyDefinition},
         ledgers::POINTS_MAX,
-        model::{Consequence, EntityPath, Ledger, LedgerKind, OwnTables, Rule},
+        model::{SideEffect, EntityPath, Ledger, LedgerKind, SystemTables, Rule},
     },
 };
 use rustc_hash::FxHashMap;
@@ -18,14 +18,14 @@ use toml::Spanned;
 const MOST: i64 = 100;
 
 /// Something that was compiled or why it was not, behind the byte of the file at which it stands.
-type Placed<T> = (usize, Result<T, String>);
+type Located<T> = (usize, Result<T, String>);
 
 /// The ledgers that a policy declares.
 pub(super) fn ledgers_of(
     policy: &PolicyDefinition,
     pack: &PackDef,
-    tables: &OwnTables,
-) -> Vec<Placed<Ledger>> {
+    tables: &SystemTables,
+) -> Vec<Located<Ledger>> {
     let ledger = |kind, name: &String, definition: &LedgerDefinition| {
         let LedgerDefinition { of, lasts, decays, most, most_a_day, counterpart } = definition;
         let entities = || policy.entities.0.iter().map(|(name, _)| name.as_str());
@@ -96,7 +96,7 @@ impl PolicyCompiler<'_> {
         event: &EventColumns,
         entities: &[EntityPath],
         rules: &mut [Rule],
-    ) -> Vec<Consequence> {
+    ) -> Vec<SideEffect> {
         let definitions: FxHashMap<_, _> = self.own_rules().map(|rule| (rule.name.get_ref(), rule)).collect();
         for rule in rules {
             let Some(definition) = definitions.get(&rule.name) else { continue };
@@ -118,7 +118,7 @@ impl PolicyCompiler<'_> {
     }
 
     /// Tells the errors, and returns the rest.
-    fn accept<T>(&mut self, all: Vec<Placed<T>>) -> Vec<T> {
+    fn accept<T>(&mut self, all: Vec<Located<T>>) -> Vec<T> {
         all.into_iter()
             .filter_map(|(at, one)| one.map_err(|message| self.findings.error(at, message)).ok())
             .collect()
@@ -131,7 +131,7 @@ impl PolicyCompiler<'_> {
         entities: &[EntityPath],
         name: &str,
         points: Option<i64>,
-    ) -> Result<Consequence, String> {
+    ) -> Result<SideEffect, String> {
         let found = entities.iter().enumerate().find_map(|(entity, path)| {
             Some((entity, path.ledgers.iter().position(|ledger| ledger.name == name)?))
         });
@@ -160,10 +160,10 @@ impl PolicyCompiler<'_> {
                 ));
             }
         };
-        Ok(Consequence::Give { entity, ledger, points, counterpart, kind: declared.kind })
+        Ok(SideEffect::Give { entity, ledger, points, counterpart, kind: declared.kind })
     }
 
-    fn list(&self, event: &EventColumns, name: &str, lasts: &str) -> Result<Consequence, String> {
+    fn list(&self, event: &EventColumns, name: &str, lasts: &str) -> Result<SideEffect, String> {
         let lists = &self.definition.lists.0;
         let list = lists.iter().position(|(known, _)| known == name).ok_or_else(|| {
             format!(
@@ -174,7 +174,7 @@ impl PolicyCompiler<'_> {
         let of = &lists[list].1.get_ref().0.of;
         let value =
             event.value(of).ok_or(format!("{name} is a list of {of}, which is no value of the event"))?;
-        Ok(Consequence::List { list, value, lasts_us: length_us(lasts)? })
+        Ok(SideEffect::List { list, value, lasts_us: length_us(lasts)? })
     }
 
     fn sets(
@@ -182,7 +182,7 @@ impl PolicyCompiler<'_> {
         event: &EventColumns,
         entities: &[EntityPath],
         set: &Members<Spanned<toml::Value>>,
-    ) -> Vec<Placed<Consequence>> {
+    ) -> Vec<Located<SideEffect>> {
         let names_a_value = |text: &&str| event.value(text.trim_matches(['{', '}'])).is_some();
         for (name, value) in &set.0 {
             if let Some(text) = value.get_ref().as_str().filter(names_a_value) {
@@ -196,7 +196,7 @@ impl PolicyCompiler<'_> {
             .collect()
     }
 
-    fn set(&self, entities: &[EntityPath], name: &str, value: &toml::Value) -> Result<Consequence, String> {
+    fn set(&self, entities: &[EntityPath], name: &str, value: &toml::Value) -> Result<SideEffect, String> {
         let found = name.split_once('.').and_then(|(entity, column)| {
             let entity = entities.iter().position(|path| path.name == entity)?;
             let table = self.surroundings.catalog.table(entities[entity].row?);
@@ -227,6 +227,6 @@ impl PolicyCompiler<'_> {
         let value = json::value_of(&text, column_type)
             .and_then(|value| convert(&value, column_type).map_err(|error| error.to_string()));
         let value = value.map_err(|reason| format!("{name}: {reason} (`set` takes constants only)"))?;
-        Ok(Consequence::Set { entity, column, name: name.to_string(), value })
+        Ok(SideEffect::Set { entity, column, name: name.to_string(), value })
     }
 }

@@ -5,8 +5,8 @@ use super::{PolicyCompiler, length_us};
 use crate::{
     parameter::Parameter,
     rules::{
-        definition::{EventDefinition, InputDefinition, Members, PublishDefinition, Short},
-        model::{EventTable, Fill, Input, InputBounds, Reading, TimeBounds, TimeMode, Told},
+        definition::{EventDefinition, InputDefinition, Members, PublishDefinition, Shorthand},
+        model::{EventTable, ColumnSource, Input, InputBounds, Reading, TimeBounds, TimeMode, OutputField},
         stored,
     },
 };
@@ -31,19 +31,19 @@ impl EventColumns {
     }
 }
 
-type Inputs = Members<Spanned<Short<InputDefinition>>>;
+type Inputs = Members<Spanned<Shorthand<InputDefinition>>>;
 
 /// Columns that get what was decided without being told so, by their names.
-const BY_NAME: [(&str, Told); 9] = [
-    ("ACTION", Told::Action),
-    ("SEVERITY", Told::Severity),
-    ("SCORE", Told::Score),
-    ("LEVEL", Told::Level),
-    ("REASONS", Told::Reasons),
-    ("ADVICE", Told::Advice),
-    ("COVERAGE", Told::Coverage),
-    ("RULES", Told::Rules),
-    ("RULESET", Told::Ruleset),
+const BY_NAME: [(&str, OutputField); 9] = [
+    ("ACTION", OutputField::Action),
+    ("SEVERITY", OutputField::Severity),
+    ("SCORE", OutputField::Score),
+    ("LEVEL", OutputField::Level),
+    ("REASONS", OutputField::Reasons),
+    ("ADVICE", OutputField::Advice),
+    ("COVERAGE", OutputField::Coverage),
+    ("RULES", OutputField::Rules),
+    ("RULESET", OutputField::Ruleset),
 ];
 
 /// The labels that count as fraud, and the values that are money, unless the policy says which.
@@ -172,11 +172,11 @@ impl PolicyCompiler<'_> {
         &mut self,
         table: &TableDef,
         columns: &Members<Spanned<String>>,
-    ) -> Option<Vec<(usize, Told)>> {
+    ) -> Option<Vec<(usize, OutputField)>> {
         let mut told = Vec::new();
         for (name, source) in &columns.0 {
             let column = self.column(table, &Spanned::new(source.span(), name.clone()))?;
-            let known = Told::NAMES.into_iter().filter(|(_, told)| *told != Told::ReplyMillis);
+            let known = OutputField::NAMES.into_iter().filter(|(_, told)| *told != OutputField::ReplyMillis);
             let Some((_, what)) = known.clone().find(|(name, _)| name == source.get_ref()) else {
                 let hint = did_you_mean(source.get_ref(), known.map(|(name, _)| name));
                 let message = format!("'{}' is nothing that is decided{hint}", source.get_ref());
@@ -194,7 +194,7 @@ impl PolicyCompiler<'_> {
         &mut self,
         table: &TableDef,
         later: &[usize],
-        told: &[(usize, Told)],
+        told: &[(usize, OutputField)],
     ) -> Option<Vec<usize>> {
         let body = self.definition.http.as_ref().and_then(|http| http.body.as_ref());
         let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
@@ -239,17 +239,17 @@ impl PolicyCompiler<'_> {
         &mut self,
         table: &TableDef,
         event: &EventColumns,
-        told: &[(usize, Told)],
+        told: &[(usize, OutputField)],
         at: usize,
         may_lack: impl Fn(usize) -> bool,
-    ) -> Vec<Fill> {
+    ) -> Vec<ColumnSource> {
         let mut fills = Vec::new();
         for (position, column) in table.visible().iter().enumerate() {
-            let said = told.iter().find(|(known, _)| *known == position).map(|(_, told)| Fill::Told(*told));
+            let said = told.iter().find(|(known, _)| *known == position).map(|(_, told)| ColumnSource::Told(*told));
             let value = event.table.names.iter().position(|name| name.eq_ignore_ascii_case(&column.name));
             let by_name = || BY_NAME.into_iter().find(|(name, _)| *name == column.name);
             let fill =
-                said.or(value.map(Fill::Value)).or_else(|| by_name().map(|(_, told)| Fill::Told(told)));
+                said.or(value.map(ColumnSource::Value)).or_else(|| by_name().map(|(_, told)| ColumnSource::Told(told)));
             if fill.is_none() && !column.nullable && !column.has_default() && !may_lack(position) {
                 let (name, column) = (&table.name, &column.name);
                 let message = format!(
@@ -259,7 +259,7 @@ impl PolicyCompiler<'_> {
                 );
                 self.findings.error(at, message);
             }
-            fills.push(fill.unwrap_or(Fill::Default));
+            fills.push(fill.unwrap_or(ColumnSource::Default));
         }
         fills
     }
@@ -269,7 +269,7 @@ impl PolicyCompiler<'_> {
         &mut self,
         event: &EventColumns,
         definition: Option<&PublishDefinition>,
-    ) -> Option<(TableId, Vec<Fill>)> {
+    ) -> Option<(TableId, Vec<ColumnSource>)> {
         let PublishDefinition { stream, columns } = definition?;
         let catalog = self.surroundings.catalog;
         let (name, at) = (stream.get_ref(), stream.span().start);
@@ -283,7 +283,7 @@ impl PolicyCompiler<'_> {
         // A column that the event's table fills with what was decided gets the same here.
         let events = catalog.table(event.table.table);
         for (column, fill) in events.visible().iter().zip(&event.table.fills) {
-            if let (Fill::Told(what), Some(position)) = (fill, table.column(&column.name))
+            if let (ColumnSource::Told(what), Some(position)) = (fill, table.column(&column.name))
                 && told.iter().all(|(known, _)| *known != position)
             {
                 told.push((position, *what));
@@ -397,6 +397,6 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
 /// A line of `[event.columns]` for a column, guessed from the last word of its name.
 fn example_of_fill(column: &str) -> String {
     let guess = format!("decision.{}", column.rsplit('_').next().unwrap_or(column));
-    let is_known = Told::NAMES.iter().any(|(name, _)| *name == guess);
+    let is_known = OutputField::NAMES.iter().any(|(name, _)| *name == guess);
     format!("{column} = \"{}\"", if is_known { &guess } else { "decision.action" })
 }

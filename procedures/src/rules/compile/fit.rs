@@ -1,15 +1,15 @@
 //! Whether a compiled policy fits its tables: its rules find the rows that they ask for, and each table takes
-//! what it is given. What does not fit is a [mistake](crate::rules::Finding::is_mistake). Never knows: rows.
+//! what it is given. What does not fit is a [mistake](crate::rules::Diagnostic::is_mistake). Never knows: rows.
 
 use super::PolicyCompiler;
 use crate::rules::{
     definition::{EventDefinition, PublishDefinition},
     labels::RowPath,
-    model::{Consequence, Fill, Policy, Told},
+    model::{SideEffect, ColumnSource, Policy, OutputField},
 };
 use std::collections::BTreeSet;
 use tollgate_schema::{
-    catalog::{ColumnDef, Organisation, TableDef, TableId, TableKind},
+    catalog::{ColumnDef, TableOrganization, TableDef, TableId, TableKind},
     types::Type,
     value::{Value, convert},
 };
@@ -18,7 +18,7 @@ use tollgate_schema::{
 type ValueTypes = [(Type, bool)];
 
 /// A stream as the file names it, its number, and what fills its columns.
-type Stream<'a> = (&'a PublishDefinition, &'a (TableId, Vec<Fill>));
+type Stream<'a> = (&'a PublishDefinition, &'a (TableId, Vec<ColumnSource>));
 
 impl PolicyCompiler<'_> {
     pub(super) fn check_fit(&mut self, policy: &Policy, types: &ValueTypes) {
@@ -49,7 +49,7 @@ impl PolicyCompiler<'_> {
         let is_set = policy
             .logic
             .consequences()
-            .any(|it| matches!(it, Consequence::Set { entity, .. } if *entity == number));
+            .any(|it| matches!(it, SideEffect::Set { entity, .. } if *entity == number));
         let mut is_elsewhere =
             policy.trigger.is_asked && !entity.is_home && policy.logic.uses_ledgers_of(number);
         for (id, is_scattered) in
@@ -122,7 +122,7 @@ impl PolicyCompiler<'_> {
     fn check_decision_columns(&mut self, policy: &Policy, definition: &EventDefinition) {
         let (event, at) = (&policy.event, definition.table.span().start);
         for (column, (name, fill)) in event.column_names.iter().zip(&event.fills).enumerate() {
-            let Fill::Told(_) = fill else { continue };
+            let ColumnSource::Told(_) = fill else { continue };
             if event.later.iter().any(|(_, later)| *later == column) {
                 let message = format!(
                     "{name} gets what was decided, and a label would overwrite that: give labels a column of their own"
@@ -143,7 +143,7 @@ impl PolicyCompiler<'_> {
             (self.surroundings.catalog.table(*id), definition.stream.span().start, policy.home());
         self.check_fills(policy, types, *id, fills, at);
         let is_at_home = |key: usize| {
-            fills.get(key) == Some(&Fill::Value(home))
+            fills.get(key) == Some(&ColumnSource::Value(home))
                 && stream.columns[key].column_type.is_key_like(types[home].0)
         };
         if !stream.partition_column.is_none_or(is_at_home) {
@@ -163,7 +163,7 @@ impl PolicyCompiler<'_> {
         let of_decisions = policy.logic.actions.iter().map(|(action, _)| action).filter(|_| self.decides());
         let actions = BTreeSet::from_iter(of_rules.chain(of_decisions));
         for (column, _) in
-            stream.columns.iter().zip(fills).filter(|(_, fill)| **fill == Fill::Told(Told::Action))
+            stream.columns.iter().zip(fills).filter(|(_, fill)| **fill == ColumnSource::Told(OutputField::Action))
         {
             if let Some(action) =
                 actions.iter().find(|it| convert(&Value::from(it.as_str()), column.column_type).is_err())
@@ -183,14 +183,14 @@ impl PolicyCompiler<'_> {
         policy: &Policy,
         types: &ValueTypes,
         table: TableId,
-        fills: &[Fill],
+        fills: &[ColumnSource],
         at: usize,
     ) {
         let table = self.surroundings.catalog.table(table);
         // Once a column is refused because nothing fills it, there is no need to warn of it too.
         let is_refused = self.findings.all().iter().any(|found| found.is_error);
         for (column, fill) in
-            table.columns.iter().zip(fills).filter(|(_, fill)| !is_refused || **fill != Fill::Default)
+            table.columns.iter().zip(fills).filter(|(_, fill)| !is_refused || **fill != ColumnSource::Default)
         {
             let (own_type, may_lack) = filling(policy, types, column, *fill);
             let name = format!("{}.{}", table.name, column.name);
@@ -204,30 +204,30 @@ impl PolicyCompiler<'_> {
 }
 
 /// The type that a column needs for what fills it, if that can be said, and whether it may get nothing.
-fn filling(policy: &Policy, types: &ValueTypes, column: &ColumnDef, fill: Fill) -> (Option<Type>, bool) {
+fn filling(policy: &Policy, types: &ValueTypes, column: &ColumnDef, fill: ColumnSource) -> (Option<Type>, bool) {
     let text = |max| Some(Type::Varchar { max, in_bytes: true });
     match fill {
-        Fill::Value(value) => {
+        ColumnSource::Value(value) => {
             let ((own_type, is_nullable), event) = (types[value], &policy.event);
             let has_no_default = event.defaults.get(value).is_some_and(Value::is_null);
             (Some(own_type), is_nullable && has_no_default && !event.now_values.contains(&value))
         }
-        Fill::Default => (None, !column.has_default()),
+        ColumnSource::Default => (None, !column.has_default()),
         // Both are hexadecimal digits.
-        Fill::Told(Told::Id) => (text(32), false),
-        Fill::Told(Told::Ruleset) => (text(16), false),
+        ColumnSource::Told(OutputField::Id) => (text(32), false),
+        ColumnSource::Told(OutputField::Ruleset) => (text(16), false),
         // A text is cut to its column, and is empty where the decision has none.
-        Fill::Told(_) if matches!(column.column_type, Type::Varchar { .. }) => (None, false),
-        Fill::Told(told) if told.is_list() || told == Told::Customer => (text(1024), false),
-        Fill::Told(Told::Score | Told::Level) => (None, policy.logic.scoring.is_none()),
-        Fill::Told(told) => (None, told == Told::Severity),
+        ColumnSource::Told(_) if matches!(column.column_type, Type::Varchar { .. }) => (None, false),
+        ColumnSource::Told(told) if told.is_list() || told == OutputField::Customer => (text(1024), false),
+        ColumnSource::Told(OutputField::Score | OutputField::Level) => (None, policy.logic.scoring.is_none()),
+        ColumnSource::Told(told) => (None, told == OutputField::Severity),
     }
 }
 
 /// The name of the time by which the rows of a history lie.
 pub(in crate::rules) fn ordering_time(table: &TableDef) -> Option<&str> {
     match table.kind {
-        TableKind::Table(Organisation::History { time, .. }) => Some(&table.columns[time].name),
+        TableKind::Table(TableOrganization::History { time, .. }) => Some(&table.columns[time].name),
         _ => None,
     }
 }

@@ -4,7 +4,7 @@ use super::PolicyCompiler;
 use crate::{
     rules::{
         formats::{iso8583, iso20022},
-        model::{Dialect, Encoding, EventTable, Format, HttpDoor, Input, KafkaDoor, Reading, TOKEN_BYTES},
+        model::{Dialect, Encoding, EventTable, Format, HttpEndpoint, Input, KafkaEndpoint, Reading, TOKEN_BYTES},
     },
     transaction::Outcome,
 };
@@ -16,8 +16,8 @@ impl PolicyCompiler<'_> {
     pub(super) fn messages(
         &mut self,
         event: &mut EventTable,
-        mut http: Option<&mut HttpDoor>,
-        kafka: Option<&mut KafkaDoor>,
+        mut http: Option<&mut HttpEndpoint>,
+        kafka: Option<&mut KafkaEndpoint>,
         actions: &[(String, Outcome)],
     ) {
         let definition = self.definition;

@@ -1,7 +1,7 @@
 //! What compiles, and would not do what it says: points that count for nothing, an action that nobody is
 //! told, a constant without a value. [`super::fit`] has the mistakes that are about tables, and
 //! [`super::actions`] those about what actions mean. See
-//! [`Finding::is_mistake`](crate::rules::Finding::is_mistake) for why these are no errors here.
+//! [`Finding::is_mistake`](crate::rules::Diagnostic::is_mistake) for why these are no errors here.
 
 use super::{PolicyCompiler, event::EventColumns, length_us};
 use crate::rules::{

@@ -4,7 +4,7 @@ use super::PolicyCompiler;
 use crate::rules::{
     decision_table,
     definition::{RuleDefinition, TableDefinition},
-    finding::Findings,
+    finding::Diagnostics,
     language::{Compiler, ExpressionId, find_file},
     model::{GROUPS_MAX, Precedence, Rule},
 };
@@ -161,11 +161,11 @@ impl PolicyCompiler<'_> {
         };
         let rows = match decision_table::rules(table, text, |name| compiler.is_text(name)) {
             Ok(rows) => rows,
-            Err((at, message)) => return Findings::new(file, text, self.findings.all()).error(at, message),
+            Err((at, message)) => return Diagnostics::new(file, text, self.findings.all()).error(at, message),
         };
         self.find_mistakes_of_table(table, &rows);
         let group = table.group.as_ref().and_then(|name| self.group(groups, name, table.name.span().start));
-        let mut findings = Findings::new(file, text, self.findings.all());
+        let mut findings = Diagnostics::new(file, text, self.findings.all());
         for row in rows {
             let name = format!("{}_{}", table.name.get_ref(), row.number);
             let compiled = compiler.condition(&row.when).and_then(|condition| {

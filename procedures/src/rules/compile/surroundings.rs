@@ -4,20 +4,20 @@
 
 use super::{PolicyCompiler, consequences::ledgers_of, event::EventColumns};
 use crate::rules::{
-    definition::{ListDefinition, PolicyDefinition, Short},
+    definition::{ListDefinition, PolicyDefinition, Shorthand},
     language::{Entity, EventHistory, LedgerName, Names, Program, Variable, span_us},
-    model::{EntityPath, HistoryPath, Ledger, LedgerKind, ListUse, ListsTable, OwnTables},
+    model::{EntityPath, HistoryPath, Ledger, LedgerKind, ListUse, ListsTable, SystemTables},
     stored::row_mark,
 };
 use tollgate_schema::{
-    catalog::{Catalog, Organisation, PackDef, TableId, TableKind},
+    catalog::{Catalog, TableOrganization, PackDef, TableId, TableKind},
     nearest::did_you_mean,
     row::Slot,
     types::{Type, VARCHAR_DEFAULT},
 };
 use toml::Spanned;
 
-pub(super) struct Surroundings<'a> {
+pub(super) struct CompileContext<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) pack: &'a PackDef,
     pub(super) models: super::models::ModelCache,
@@ -27,7 +27,7 @@ pub(super) struct Surroundings<'a> {
     pub(super) own_histories: usize,
     /// Those of all policies: one reads what another gives.
     pub(super) ledgers: Vec<Ledger>,
-    pub(super) own_tables: OwnTables,
+    pub(super) own_tables: SystemTables,
 }
 
 /// An entity of a policy, before it is known what the rules ask of it.
@@ -37,13 +37,13 @@ pub(super) struct EntityColumns {
     column: String,
 }
 
-impl<'a> Surroundings<'a> {
+impl<'a> CompileContext<'a> {
     pub(super) fn new<'d>(
         catalog: &'a Catalog,
         pack: &'a PackDef,
         definitions: impl Iterator<Item = &'d PolicyDefinition> + Clone,
-    ) -> Surroundings<'a> {
-        let own_tables = OwnTables::new(catalog);
+    ) -> CompileContext<'a> {
+        let own_tables = SystemTables::new(catalog);
         let ledgers = definitions.clone().flat_map(|policy| ledgers_of(policy, pack, &own_tables));
         let ledgers = ledgers.filter_map(|(_, ledger)| ledger.ok()).collect();
         let mut histories: Vec<EventHistory> = Vec::new();
@@ -59,11 +59,11 @@ impl<'a> Surroundings<'a> {
         }
         let own_histories = histories.len();
         for (id, table) in catalog.tables.iter().enumerate().filter(|(_, table)| !table.is_internal()) {
-            if let TableKind::Table(Organisation::History { time, .. }) = table.kind {
+            if let TableKind::Table(TableOrganization::History { time, .. }) = table.kind {
                 add(&mut histories, table.name.to_ascii_lowercase(), id as TableId, time);
             }
         }
-        Surroundings {
+        CompileContext {
             catalog,
             pack,
             models: Default::default(),
@@ -272,7 +272,7 @@ impl<'a> PolicyCompiler<'a> {
 }
 
 impl ListUse {
-    pub(super) fn new(name: &str, list: &Spanned<Short<ListDefinition>>) -> ListUse {
+    pub(super) fn new(name: &str, list: &Spanned<Shorthand<ListDefinition>>) -> ListUse {
         let ListDefinition { of, first, matching } = &list.get_ref().0;
         let first = first.iter().filter_map(|entry| matching.entry(entry).ok()).collect();
         ListUse {

@@ -4,11 +4,11 @@ use super::{PolicyCompiler, event::EventColumns};
 use crate::rules::{
     definition::{Members, RuleDefinition},
     language::{Zone, span_text, span_us},
-    model::{EventTable, Fill, FollowUp, Policy, Ruleset, Schedule, TimeMode, words},
+    model::{EventTable, ColumnSource, FollowUp, Policy, Ruleset, Schedule, TimeMode, words},
 };
 use std::collections::BTreeSet;
 use tollgate_schema::{
-    catalog::{Organisation, TableId, TableKind},
+    catalog::{TableOrganization, TableId, TableKind},
     timestamp::MICROS_PER_DAY,
     types::Type,
     value::timestamp::parse_moment,
@@ -193,7 +193,7 @@ impl<'a> PolicyCompiler<'a> {
     }
 
     /// An alert is written in the event's partition.
-    pub(super) fn alerts(&mut self, event: &EventColumns) -> Option<(TableId, Vec<Fill>)> {
+    pub(super) fn alerts(&mut self, event: &EventColumns) -> Option<(TableId, Vec<ColumnSource>)> {
         let definition = self.definition.alerts.as_ref()?;
         let (stream, fills) = self.publish(event, Some(definition))?;
         let [key, home] = [stream, event.table.table].map(|table| {
@@ -215,7 +215,7 @@ impl<'a> PolicyCompiler<'a> {
             self.findings.error(wanted.span().start, message);
         }
         let kind = &self.surroundings.catalog.table(event.table.table).kind;
-        let is_history = matches!(kind, TableKind::Table(Organisation::History { .. }));
+        let is_history = matches!(kind, TableKind::Table(TableOrganization::History { .. }));
         if !is_history
             || event.table.id.is_none()
             || self.definition.alerts.is_none()

@@ -9,7 +9,7 @@ pub mod iso8583;
 use super::{
     answer, event_parameters,
     message::{self, MessageError},
-    model::{Format, HttpDoor, Input, Policy, Reading, Told},
+    model::{Format, HttpEndpoint, Input, Policy, Reading, OutputField},
     tokens::{self, TokenKey},
 };
 use crate::{
@@ -106,7 +106,7 @@ impl Message<'_> {
 
     /// The answer in the message's own form; nothing if it is one that is not answered. `rows`: for each
     /// event, the version of the policy that decided it, and what its procedure answered.
-    pub fn answer(&self, door: &HttpDoor, rows: &[(&Policy, &[Value])], now_us: i64) -> Vec<u8> {
+    pub fn answer(&self, door: &HttpEndpoint, rows: &[(&Policy, &[Value])], now_us: i64) -> Vec<u8> {
         let mut verdicts = rows.iter().map(|(policy, row)| verdict(door, policy, row));
         let mut out = Vec::new();
         match &self.origin {
@@ -122,18 +122,18 @@ impl Message<'_> {
     }
 }
 
-fn verdict<'a>(door: &'a HttpDoor, policy: &Policy, row: &'a [Value]) -> Verdict<'a> {
+fn verdict<'a>(door: &'a HttpEndpoint, policy: &Policy, row: &'a [Value]) -> Verdict<'a> {
     let text = |wanted| match policy.outputs.answer_columns().zip(row).find(|((_, told), _)| *told == wanted)
     {
         Some((_, Value::Varchar(text))) => Some(text.as_str()),
         _ => None,
     };
-    let action = text(Told::Action).unwrap_or_default();
+    let action = text(OutputField::Action).unwrap_or_default();
     Verdict {
-        id: text(Told::Id),
+        id: text(OutputField::Id),
         outcome: policy.logic.outcome(action),
         code: door.codes.iter().find(|(known, _)| known == action).map(|(_, code)| code.as_str()),
-        customer: text(Told::Customer),
+        customer: text(OutputField::Customer),
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) struct NodeId(pub(super) u32);
 
 /// A subexpression whose value appears in explanations: a variable or an observation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct Subexpression {
     pub(super) origin: Origin,
     pub(super) node: NodeId,
 }
@@ -31,11 +31,11 @@ pub(super) struct Seen {
 pub(super) struct ModelCall {
     pub(super) name: String,
     pub(super) model: Arc<Model>,
-    pub(super) inputs: Vec<Seen>,
+    pub(super) inputs: Vec<Subexpression>,
 }
 
 /// Position of an observation in [`Code::questions`] and in what was observed.
-pub(super) type QuestionId = u16;
+pub(super) type QueryId = u16;
 
 /// Whoever evaluates a node calls itself so many times at most.
 pub(super) const NODE_DEPTH_MAX: u16 = 250;
@@ -46,23 +46,23 @@ pub(super) const LEVELS_MAX: usize = 3;
 
 /// Where a row has a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Place {
+pub(super) enum ColumnLocation {
     Fixed { offset: u32, width: u8 },
     Tail { ordinal: u32 },
 }
 
-impl Place {
-    pub(super) fn new(slot: Slot, column_type: Type) -> Place {
+impl ColumnLocation {
+    pub(super) fn new(slot: Slot, column_type: Type) -> ColumnLocation {
         match slot {
             Slot::Fixed { offset } => {
-                Place::Fixed { offset, width: column_type.fixed_width().unwrap_or(0) as u8 }
+                ColumnLocation::Fixed { offset, width: column_type.fixed_width().unwrap_or(0) as u8 }
             }
-            Slot::Tail { ordinal } => Place::Tail { ordinal },
+            Slot::Tail { ordinal } => ColumnLocation::Tail { ordinal },
         }
     }
 }
 
-/// Its kind stands beside it, in [`Facet::kind`]: an [`Node::Integer`] may be a time or a duration.
+/// Its kind stands beside it, in [`NodeInfo::kind`]: an [`Node::Integer`] may be a time or a duration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Node {
     Truth(bool),
@@ -77,11 +77,11 @@ pub(super) enum Node {
     /// The event's time.
     Now,
     /// What was observed.
-    Observed(QuestionId),
+    Observed(QueryId),
     /// A column of the row that the innermost history is at (0), or one further out.
     Column {
         level: u8,
-        place: Place,
+        place: ColumnLocation,
         is_nullable: bool,
     },
     /// Whether the event says which entity it is about.
@@ -89,7 +89,7 @@ pub(super) enum Node {
     /// A column of the entity's own row, and what it holds when there is none.
     EntityColumn {
         entity: u16,
-        place: Place,
+        place: ColumnLocation,
         default: Option<NodeId>,
     },
     /// What the entity holds in one of its ledgers.
@@ -136,7 +136,7 @@ pub(super) enum Resource {
 
 /// What is known of a node without evaluating it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Facet {
+pub(super) struct NodeInfo {
     pub(super) kind: Kind,
     /// So many histories around it have to be at a row: 0 if it depends on the event alone.
     pub(super) levels: u8,
@@ -166,7 +166,7 @@ pub(super) struct Aggregate {
     /// What each row gives; without it the row itself.
     pub(super) element: Option<NodeId>,
     pub(super) is_distinct: bool,
-    pub(super) end: End,
+    pub(super) end: Reducer,
 }
 
 /// Which times belong to it, `t` being the event's.
@@ -195,7 +195,7 @@ pub(super) enum Step {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum End {
+pub(super) enum Reducer {
     Size,
     Exists,
     Sum,
@@ -214,7 +214,7 @@ pub(super) enum End {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Code {
     nodes: Vec<Node>,
-    facets: Vec<Facet>,
+    facets: Vec<NodeInfo>,
     pub(super) aggregates: Vec<Aggregate>,
     pub(super) resources: Vec<Resource>,
     pub(super) models: Vec<ModelCall>,
@@ -237,7 +237,7 @@ impl Code {
     }
 
     #[inline]
-    pub(super) fn facet(&self, id: NodeId) -> &Facet {
+    pub(super) fn facet(&self, id: NodeId) -> &NodeInfo {
         &self.facets[id.0 as usize]
     }
 
@@ -283,7 +283,7 @@ impl Code {
     /// Gives the questions other numbers: `order` has the present ones in their new order.
     pub(super) fn reorder_questions(&mut self, order: &[usize]) {
         let mut places = vec![0; order.len()];
-        order.iter().enumerate().for_each(|(place, question)| places[*question] = place as QuestionId);
+        order.iter().enumerate().for_each(|(place, question)| places[*question] = place as QueryId);
         self.questions = order.iter().map(|question| self.questions[*question]).collect();
         for node in &mut self.nodes {
             if let Node::Observed(question) = node {
@@ -361,7 +361,7 @@ pub(super) struct CodeBuilder {
     pub(super) code: Code,
     known: FxHashMap<(Node, Kind), NodeId>,
     known_aggregates: FxHashMap<Aggregate, u32>,
-    asked: FxHashMap<NodeId, QuestionId>,
+    asked: FxHashMap<NodeId, QueryId>,
 }
 
 impl CodeBuilder {
@@ -383,8 +383,8 @@ impl CodeBuilder {
         Ok(id)
     }
 
-    fn facet(&self, id: NodeId, kind: Kind, origin: Origin) -> Facet {
-        let mut facet = Facet { kind, levels: 0, depth: 1, weight: 1, origin };
+    fn facet(&self, id: NodeId, kind: Kind, origin: Origin) -> NodeInfo {
+        let mut facet = NodeInfo { kind, levels: 0, depth: 1, weight: 1, origin };
         self.code.visit_parts(id, |part| {
             let part = self.code.facet(part);
             facet.depth = facet.depth.max(part.depth + 1);
@@ -441,7 +441,7 @@ impl CodeBuilder {
         let question = match self.asked.get(&id) {
             Some(asked) => *asked,
             None => {
-                let question = QuestionId::try_from(self.code.questions.len()).map_err(|_| TooLarge)?;
+                let question = QueryId::try_from(self.code.questions.len()).map_err(|_| TooLarge)?;
                 self.code.questions.push(id);
                 self.asked.insert(id, question);
                 question

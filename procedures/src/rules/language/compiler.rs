@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use super::{
     check::Checker,
-    code::{ModelCall, NodeId, Origin, Seen},
+    code::{ModelCall, NodeId, Origin, Subexpression},
     error::ExpressionError,
     names::Names,
     parser::{self, Piece},
     program::{ConditionPart, Expression, Program, Template},
     scalar::Kind,
     scores::ModelInput,
-    syntax::{Form, Syntax},
+    syntax::{SyntaxKind, Syntax},
 };
 use crate::rules::models::Model;
 
@@ -119,13 +119,13 @@ impl Compiler<'_> {
         parts: &mut Vec<ConditionPart>,
     ) -> Result<NodeId, ExpressionError> {
         let (joined, join): (_, fn(NodeId, NodeId) -> _) = match &syntax.form {
-            Form::Both(joined) => (joined, super::code::Node::And),
-            Form::Either(joined) => (joined, super::code::Node::Or),
+            SyntaxKind::Both(joined) => (joined, super::code::Node::And),
+            SyntaxKind::Either(joined) => (joined, super::code::Node::Or),
             _ => {
                 let from = self.checker.count_seen();
                 let node = self.checker.truth(syntax)?;
                 let mut seen = self.checker.take_seen(from);
-                seen.retain(|Seen { node: seen, .. }| *seen != node);
+                seen.retain(|Subexpression { node: seen, .. }| *seen != node);
                 let origin = Origin { text: self.checker.texts.len() as u32 - 1, span: syntax.span };
                 parts.push(ConditionPart { origin, node, seen });
                 return Ok(node);

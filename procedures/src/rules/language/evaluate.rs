@@ -11,17 +11,17 @@ use tollgate_schema::{
 
 use super::{
     budget,
-    code::{Code, LEVELS_MAX, Node, NodeId, Place},
+    code::{Code, LEVELS_MAX, Node, NodeId, ColumnLocation},
     facts::Source,
     observed::{Observed, whole},
     scalar::{Kind, Scalar},
     syntax::Operator,
-    tally::Tally,
+    tally::AggregateState,
 };
 
 /// Why there is no value. Where there are two reasons, the one that is declared later counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Absence {
+pub(super) enum NoValue {
     /// A row has none: the row does not meet a condition about it, and adds nothing to a sum.
     Row,
     /// The event has none, or what was computed of it: nothing that depends on it has one.
@@ -30,7 +30,7 @@ pub(super) enum Absence {
     Overflow,
 }
 
-pub(super) type Outcome<T> = Result<T, Absence>;
+pub(super) type Outcome<T> = Result<T, NoValue>;
 
 #[derive(Clone, Copy)]
 pub(super) struct Scope<'a> {
@@ -72,8 +72,8 @@ impl<'a> Scope<'a> {
     }
 
     /// That a node has no value, although what it is made of has one.
-    fn absence(&self, id: NodeId) -> Absence {
-        if self.code.facet(id).levels > 0 { Absence::Row } else { Absence::Event }
+    fn absence(&self, id: NodeId) -> NoValue {
+        if self.code.facet(id).levels > 0 { NoValue::Row } else { NoValue::Event }
     }
 
     #[inline(always)]
@@ -89,33 +89,33 @@ impl<'a> Scope<'a> {
     /// What a row lacks must not hide what the event lacks: `p.device == device` is as unknown as
     /// `device == p.device`.
     #[cold]
-    fn absence_beside(&self, absence: Absence, other: NodeId) -> Absence {
-        if absence == Absence::Row { self.scalar(other).err().unwrap_or(absence) } else { absence }
+    fn absence_beside(&self, absence: NoValue, other: NodeId) -> NoValue {
+        if absence == NoValue::Row { self.scalar(other).err().unwrap_or(absence) } else { absence }
     }
 
     /// The same within a node for which a row has no value. Only its parts that are the event's alone are
     /// computed: to do those of rows again would double the work for each call that stands in another.
     #[cold]
-    fn absence_within(&self, id: NodeId) -> Absence {
+    fn absence_within(&self, id: NodeId) -> NoValue {
         let of_parts = |parts: &[NodeId]| {
-            parts.iter().map(|part| self.absence_within(*part)).fold(Absence::Row, Absence::max)
+            parts.iter().map(|part| self.absence_within(*part)).fold(NoValue::Row, NoValue::max)
         };
         match self.code.node(id) {
-            Node::Resource(_) => Absence::Row,
-            _ if self.code.facet(id).levels == 0 => self.absence_beside(Absence::Row, id),
+            Node::Resource(_) => NoValue::Row,
+            _ if self.code.facet(id).levels == 0 => self.absence_beside(NoValue::Row, id),
             Node::Call(_, arguments) => of_parts(arguments),
             Node::Arithmetic(_, left, right) => of_parts(&[*left, *right]),
             Node::Converted(of) | Node::Negative(of) => self.absence_within(*of),
-            _ => Absence::Row,
+            _ => NoValue::Row,
         }
     }
 
     /// Why arithmetic on two values has none.
     #[cold]
-    fn failure(&self, id: NodeId, operator: Operator, is_right_zero: bool) -> Absence {
+    fn failure(&self, id: NodeId, operator: Operator, is_right_zero: bool) -> NoValue {
         match operator {
             Operator::Divide | Operator::Remainder if is_right_zero => self.absence(id),
-            _ => Absence::Overflow,
+            _ => NoValue::Overflow,
         }
     }
 
@@ -147,7 +147,7 @@ impl<'a> Scope<'a> {
             Node::Choice(condition, this, that) => self.truth(self.chosen(*condition, *this, *that)?),
             Node::Given(of) => self.is_given(*of),
             Node::Fails(of) => match self.truth(*of) {
-                Err(Absence::Row) => Ok(true),
+                Err(NoValue::Row) => Ok(true),
                 other => other.map(|truth| !truth),
             },
             Node::Compare(operator, left, right) => self.compare(*operator, *left, *right),
@@ -180,7 +180,7 @@ impl<'a> Scope<'a> {
             Ok(Scalar::Text(text)) => Ok(!text.is_empty()),
             Ok(Scalar::Binary(bytes)) => Ok(!bytes.is_empty()),
             // Else `given(total) && total > 1000` would be false of an enormous total.
-            Err(Absence::Overflow) => Err(Absence::Overflow),
+            Err(NoValue::Overflow) => Err(NoValue::Overflow),
             other => Ok(other.is_ok()),
         }
     }
@@ -209,7 +209,7 @@ impl<'a> Scope<'a> {
     fn variable_integer(&self, position: u16) -> Outcome<i64> {
         match self.variable(position) {
             Value::BigInt(number) | Value::Timestamp(number) => Ok(*number),
-            other => other.as_integer().ok_or(Absence::Event),
+            other => other.as_integer().ok_or(NoValue::Event),
         }
     }
 
@@ -225,8 +225,8 @@ impl<'a> Scope<'a> {
     fn computed_integer(&self, id: NodeId) -> Outcome<i64> {
         match self.code.node(id) {
             Node::Now => Ok(self.at_us),
-            Node::Column { level, place: Place::Fixed { offset, width }, .. } => {
-                fixed_integer(self.row(*level), *offset, *width).ok_or(Absence::Row)
+            Node::Column { level, place: ColumnLocation::Fixed { offset, width }, .. } => {
+                fixed_integer(self.row(*level), *offset, *width).ok_or(NoValue::Row)
             }
             Node::Arithmetic(operator, left, right) => {
                 let (left, right) = self.sides(Scope::integer, *left, *right)?;
@@ -239,7 +239,7 @@ impl<'a> Scope<'a> {
                 };
                 result.ok_or_else(|| self.failure(id, *operator, right == 0))
             }
-            Node::Negative(of) => self.integer(*of)?.checked_neg().ok_or(Absence::Overflow),
+            Node::Negative(of) => self.integer(*of)?.checked_neg().ok_or(NoValue::Overflow),
             Node::Choice(condition, this, that) => self.integer(self.chosen(*condition, *this, *that)?),
             _ => match self.other(id)? {
                 Scalar::Integer(number) | Scalar::Time(number) | Scalar::Duration(number) => Ok(number),
@@ -253,7 +253,7 @@ impl<'a> Scope<'a> {
             Node::Decimal(number) => Ok(*number),
             Node::Variable(position) => match self.variable(*position) {
                 Value::Decimal(number) => Ok(*number),
-                other => other.as_integer().map(Decimal::from_integer).ok_or(Absence::Event),
+                other => other.as_integer().map(Decimal::from_integer).ok_or(NoValue::Event),
             },
             Node::Observed(question) => match self.observed(*question) {
                 Observed::Decimal(high, low) => Ok(whole(*high, *low)),
@@ -327,8 +327,8 @@ impl<'a> Scope<'a> {
                 if is_too_long(left.len(), right.len()) { Err(self.absence(id)) } else { Ok(left + right) }
             }
             Node::Choice(condition, this, that) => self.text(self.chosen(*condition, *this, *that)?),
-            Node::Column { level, place: Place::Tail { ordinal }, .. } => {
-                let bytes = self.row(*level).tail_value(*ordinal as usize).ok_or(Absence::Row)?;
+            Node::Column { level, place: ColumnLocation::Tail { ordinal }, .. } => {
+                let bytes = self.row(*level).tail_value(*ordinal as usize).ok_or(NoValue::Row)?;
                 // Only text is ever written to a VARCHAR.
                 Ok(String::from_utf8_lossy(bytes))
             }
@@ -346,9 +346,9 @@ impl<'a> Scope<'a> {
 
     fn unmetered_bytes(&self, id: NodeId) -> Outcome<Cow<'a, [u8]>> {
         match (self.code.node(id), self.code.kind(id)) {
-            (Node::Column { level, place: Place::Tail { ordinal }, .. }, _) => {
+            (Node::Column { level, place: ColumnLocation::Tail { ordinal }, .. }, _) => {
                 let bytes = self.row(*level).tail_value(*ordinal as usize);
-                bytes.map(Cow::Borrowed).ok_or(Absence::Row)
+                bytes.map(Cow::Borrowed).ok_or(NoValue::Row)
             }
             (Node::Binary(bytes), _) => Ok(Cow::Borrowed(bytes)),
             (_, Kind::Text) => Ok(match self.unmetered_text(id)? {
@@ -401,7 +401,7 @@ impl<'a> Scope<'a> {
 
     fn is_listed(&self, list: u16, value: NodeId) -> Outcome<bool> {
         let is_listed = |value: &Value| match value {
-            Value::Null => Err(Absence::Event),
+            Value::Null => Err(NoValue::Event),
             value => Ok(self.source.is_listed(usize::from(list), value)),
         };
         match self.code.node(value) {
@@ -413,29 +413,29 @@ impl<'a> Scope<'a> {
     /// Nodes of which the same is done whatever their kind is.
     fn other(&self, id: NodeId) -> Outcome<Scalar<'a>> {
         match self.code.node(id) {
-            Node::Variable(position) => Scalar::of(self.variable(*position)).ok_or(Absence::Event),
+            Node::Variable(position) => Scalar::of(self.variable(*position)).ok_or(NoValue::Event),
             Node::Observed(question) => {
                 let observed = self.observed(*question);
                 observed.scalar(self.code.kind(id)).ok_or(observed.absence())
             }
             Node::Column { level, place, .. } => {
-                column(self.row(*level), *place, self.code.kind(id)).ok_or(Absence::Row)
+                column(self.row(*level), *place, self.code.kind(id)).ok_or(NoValue::Row)
             }
             Node::Known(entity) => Ok(Scalar::Truth(self.source.is_known(usize::from(*entity)))),
             Node::EntityColumn { entity, place, default } => {
                 let entity = usize::from(*entity);
                 if !self.source.is_known(entity) {
-                    return Err(Absence::Event);
+                    return Err(NoValue::Event);
                 }
                 match (self.source.row(entity), default) {
-                    (Some(row), _) => column(row, *place, self.code.kind(id)).ok_or(Absence::Event),
+                    (Some(row), _) => column(row, *place, self.code.kind(id)).ok_or(NoValue::Event),
                     (None, Some(default)) => self.scalar(*default),
-                    (None, None) => Err(Absence::Event),
+                    (None, None) => Err(NoValue::Event),
                 }
             }
             Node::Balance { entity, ledger } => {
                 let points = self.source.balance(usize::from(*entity), usize::from(*ledger));
-                let points = points.ok_or(Absence::Event)?;
+                let points = points.ok_or(NoValue::Event)?;
                 Ok(if self.code.kind(id) == Kind::Truth {
                     Scalar::Truth(points > 0)
                 } else {
@@ -445,13 +445,13 @@ impl<'a> Scope<'a> {
             Node::Listed { list, value } => self.is_listed(*list, *value).map(Scalar::Truth),
             Node::Call(function, arguments) => {
                 let value = function.call(self, arguments).map_err(|why| match why {
-                    Absence::Row => self.absence_within(id),
+                    NoValue::Row => self.absence_within(id),
                     other => other,
                 })?;
                 value.ok_or_else(|| self.absence(id))
             }
-            Node::Score(model) => self.code.models[*model as usize].score(self).ok_or(Absence::Event),
-            Node::Aggregate(aggregate) => Tally::evaluate(self, &self.code.aggregates[*aggregate as usize]),
+            Node::Score(model) => self.code.models[*model as usize].score(self).ok_or(NoValue::Event),
+            Node::Aggregate(aggregate) => AggregateState::evaluate(self, &self.code.aggregates[*aggregate as usize]),
             _ => Err(self.absence(id)),
         }
     }
@@ -470,24 +470,24 @@ pub(super) fn fixed_integer(row: RowRef<'_>, offset: u32, width: u8) -> Option<i
 }
 
 /// A row's column as that kind, `None` for NULL.
-pub(super) fn column(row: RowRef<'_>, place: Place, kind: Kind) -> Option<Scalar<'_>> {
+pub(super) fn column(row: RowRef<'_>, place: ColumnLocation, kind: Kind) -> Option<Scalar<'_>> {
     match (place, kind) {
-        (Place::Tail { ordinal }, _) => {
+        (ColumnLocation::Tail { ordinal }, _) => {
             let bytes = row.tail_value(ordinal as usize)?;
             Some(match kind {
                 Kind::Binary => Scalar::Binary(Cow::Borrowed(bytes)),
                 _ => Scalar::Text(String::from_utf8_lossy(bytes)),
             })
         }
-        (Place::Fixed { offset, .. }, Kind::Float) => {
+        (ColumnLocation::Fixed { offset, .. }, Kind::Float) => {
             Scalar::float(f64::from_bits(row.integer(offset as usize, 8) as u64))
         }
-        (Place::Fixed { offset, .. }, Kind::Decimal) => {
+        (ColumnLocation::Fixed { offset, .. }, Kind::Decimal) => {
             let (low, high) = (row.integer(offset as usize, 8), row.integer(offset as usize + 8, 8));
             let unscaled = i128::from(high) << 64 | i128::from(low as u64);
             (unscaled != NULL_DECIMAL).then_some(Scalar::Decimal(Decimal(unscaled)))
         }
-        (Place::Fixed { offset, width }, _) => {
+        (ColumnLocation::Fixed { offset, width }, _) => {
             let number = fixed_integer(row, offset, width)?;
             Some(if kind == Kind::Time { Scalar::Time(number) } else { Scalar::Integer(number) })
         }

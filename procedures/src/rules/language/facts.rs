@@ -7,7 +7,7 @@ use tollgate_schema::{
 };
 
 /// The entities of one event, their histories, and the lists. All of it stays the same while it is looked at.
-pub trait Facts {
+pub trait RuleInputs {
     /// Whether the event says which one it is about: its key is not NULL.
     fn is_known(&self, entity: usize) -> bool;
 
@@ -35,7 +35,7 @@ pub trait Facts {
         None
     }
 
-    /// As [`Facts::visit_history`], for one who looks at no string: the rows' tails may be empty.
+    /// As [`RuleInputs::visit_history`], for one who looks at no string: the rows' tails may be empty.
     #[inline(always)]
     fn visit_history_without_strings<'a>(
         &'a self,
@@ -50,7 +50,7 @@ pub trait Facts {
         }
     }
 
-    /// Where a store has exactly the rows that [`Facts::visit_history`] shows, so that it can keep running
+    /// Where a store has exactly the rows that [`RuleInputs::visit_history`] shows, so that it can keep running
     /// totals of them. Without it every window is walked.
     fn timeline(&self, _entity: usize, _history: usize) -> Option<Timeline<'_>> {
         None
@@ -74,7 +74,7 @@ pub(super) trait Source<'a> {
     fn is_listed(&self, list: usize, value: &Value) -> bool;
 }
 
-impl<'a, F: Facts> Source<'a> for &'a F {
+impl<'a, F: RuleInputs> Source<'a> for &'a F {
     fn is_known(&self, entity: usize) -> bool {
         F::is_known(self, entity)
     }
@@ -104,9 +104,9 @@ impl<'a, F: Facts> Source<'a> for &'a F {
 
 /// Nothing is known of anything: for judging, when all has been observed.
 #[derive(Debug)]
-pub(super) struct NoFacts;
+pub(super) struct NoInputs;
 
-impl<'a> Source<'a> for NoFacts {
+impl<'a> Source<'a> for NoInputs {
     fn is_known(&self, _: usize) -> bool {
         false
     }

@@ -4,7 +4,7 @@
 use tollgate_schema::row::RowRef;
 
 use super::{
-    code::{Code, Node, NodeId, Place},
+    code::{Code, Node, NodeId, ColumnLocation},
     evaluate::{Outcome, Scope},
     scalar::Kind,
     syntax::Operator,
@@ -46,8 +46,8 @@ pub(super) enum Filter {
         is_filled: bool,
     },
     /// Whether there is a value, whatever it is.
-    Present(Place, Kind),
-    Absent(Place, Kind),
+    Present(ColumnLocation, Kind),
+    Absent(ColumnLocation, Kind),
     /// The same for all rows.
     Closed {
         node: NodeId,
@@ -112,7 +112,7 @@ impl Filter {
                 let Node::Column { level: 0, place, .. } = code.node(*of) else { return None };
                 let kind = code.kind(*of);
                 Some(match place {
-                    Place::Tail { ordinal } => {
+                    ColumnLocation::Tail { ordinal } => {
                         Filter::Filled { ordinal: *ordinal as usize, is_filled: !is_negated }
                     }
                     _ if is_negated => Filter::Absent(*place, kind),
@@ -134,7 +134,7 @@ impl Filter {
             return None;
         }
         match (place, code.kind(column)) {
-            (Place::Tail { ordinal }, _) => {
+            (ColumnLocation::Tail { ordinal }, _) => {
                 let is_equal = match operator {
                     Operator::Equal => true,
                     Operator::NotEqual => false,
@@ -142,10 +142,10 @@ impl Filter {
                 };
                 Some(Filter::Bytes { ordinal: *ordinal as usize, is_equal, operand })
             }
-            (Place::Fixed { offset, .. }, Kind::Decimal) => {
+            (ColumnLocation::Fixed { offset, .. }, Kind::Decimal) => {
                 Some(Filter::Decimal { offset: *offset as usize, operator, operand })
             }
-            (Place::Fixed { offset, width }, Kind::Integer | Kind::Time | Kind::Duration) => {
+            (ColumnLocation::Fixed { offset, width }, Kind::Integer | Kind::Time | Kind::Duration) => {
                 let (offset, width) = (*offset as usize, usize::from(*width));
                 Some(match code.node(operand) {
                     Node::Integer(number) => {
@@ -159,7 +159,7 @@ impl Filter {
     }
 
     /// Where a row has the column that a node is.
-    pub(super) fn column(code: &Code, node: NodeId) -> Option<(Place, Kind)> {
+    pub(super) fn column(code: &Code, node: NodeId) -> Option<(ColumnLocation, Kind)> {
         match code.node(node) {
             Node::Column { level: 0, place, .. } => Some((*place, code.kind(node))),
             _ => None,
@@ -243,9 +243,9 @@ pub(super) fn decimal_at(row: &RowRef<'_>, offset: usize) -> i128 {
     i128::from(row.integer(offset + 8, 8)) << 64 | i128::from(row.integer(offset, 8) as u64)
 }
 
-fn is_present(row: &RowRef<'_>, place: Place, kind: Kind) -> bool {
+fn is_present(row: &RowRef<'_>, place: ColumnLocation, kind: Kind) -> bool {
     match place {
-        Place::Tail { ordinal } => row.tail_value(ordinal as usize).is_some(),
+        ColumnLocation::Tail { ordinal } => row.tail_value(ordinal as usize).is_some(),
         _ => super::evaluate::column(*row, place, kind).is_some(),
     }
 }

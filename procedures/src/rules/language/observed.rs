@@ -3,7 +3,7 @@
 use tollgate_schema::value::Decimal;
 
 use super::{
-    evaluate::{Absence, Outcome},
+    evaluate::{NoValue, Outcome},
     scalar::{Kind, Scalar},
 };
 
@@ -31,8 +31,8 @@ impl Observed {
 
     /// Why it is no value of the kind that was asked for.
     #[inline]
-    pub(super) fn absence(&self) -> Absence {
-        if matches!(self, Observed::Overflow) { Absence::Overflow } else { Absence::Event }
+    pub(super) fn absence(&self) -> NoValue {
+        if matches!(self, Observed::Overflow) { NoValue::Overflow } else { NoValue::Event }
     }
 
     #[inline]
@@ -70,11 +70,11 @@ impl From<Scalar<'_>> for Observed {
     }
 }
 
-impl From<Absence> for Observed {
-    fn from(absence: Absence) -> Observed {
+impl From<NoValue> for Observed {
+    fn from(absence: NoValue) -> Observed {
         match absence {
-            Absence::Row | Absence::Event => Observed::Missing,
-            Absence::Overflow => Observed::Overflow,
+            NoValue::Row | NoValue::Event => Observed::Missing,
+            NoValue::Overflow => Observed::Overflow,
         }
     }
 }

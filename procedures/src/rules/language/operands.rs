@@ -7,9 +7,9 @@ use rustc_hash::FxHashSet;
 use tollgate_schema::catalog::TableDef;
 
 use super::{
-    code::{Aggregate, Code, End, LEVELS_MAX, Node, NodeId, Place, reached},
-    evaluate::{Absence, Scope},
-    facts::NoFacts,
+    code::{Aggregate, Code, Reducer, LEVELS_MAX, Node, NodeId, ColumnLocation, reached},
+    evaluate::{NoValue, Scope},
+    facts::NoInputs,
     program::Program,
     scalar::Scalar,
     signatures::{Function, SIGNATURES},
@@ -22,11 +22,11 @@ use super::{
 pub struct HistoryColumn {
     pub entity: usize,
     pub history: usize,
-    place: Place,
+    place: ColumnLocation,
 }
 
 impl HistoryColumn {
-    fn new(aggregate: &Aggregate, place: Place) -> HistoryColumn {
+    fn new(aggregate: &Aggregate, place: ColumnLocation) -> HistoryColumn {
         HistoryColumn { entity: aggregate.entity.into(), history: aggregate.history.into(), place }
     }
 
@@ -36,7 +36,7 @@ impl HistoryColumn {
     /// If that is another table.
     pub fn position(&self, table: &TableDef) -> usize {
         let mut places = table.layout.slots.iter().zip(&table.columns);
-        let found = places.position(|(slot, column)| Place::new(*slot, column.column_type) == self.place);
+        let found = places.position(|(slot, column)| ColumnLocation::new(*slot, column.column_type) == self.place);
         found.expect("the column was found in this table")
     }
 }
@@ -68,7 +68,7 @@ impl Program {
         let mut open = Vec::new();
         for (aggregate, parts) in parts_by_aggregate(code) {
             let summand =
-                aggregate.filter(|of| matches!(of.end, End::Sum | End::Average)).and_then(|of| of.element);
+                aggregate.filter(|of| matches!(of.end, Reducer::Sum | Reducer::Average)).and_then(|of| of.element);
             open.push((aggregate, Vec::from_iter(parts.into_iter().filter(is_product).chain(summand))));
         }
         let (mut amounts, mut followed) = (FxHashSet::default(), FxHashSet::default());
@@ -78,7 +78,7 @@ impl Program {
                 // The last or the greatest of some numbers is one of them.
                 if let Node::Aggregate(place) = *asked(code, id)
                     && let inner = &code.aggregates[place as usize]
-                    && inner.end != End::Size
+                    && inner.end != Reducer::Size
                     && followed.insert(place)
                 {
                     open.push((Some(inner), Vec::from_iter(inner.element)));
@@ -261,9 +261,9 @@ fn why_valueless(code: &Code, id: NodeId) -> Option<String> {
     }
     let mut is_constant = matches!(node, Node::Arithmetic(..) | Node::Negative(_) | Node::Call(..));
     code.visit_parts(id, |part| is_constant &= code.constant(part).is_some());
-    let absence = is_constant.then(|| Scope::new(code, &[], 0, &[], &NoFacts).scalar(id).err())??;
+    let absence = is_constant.then(|| Scope::new(code, &[], 0, &[], &NoInputs).scalar(id).err())??;
     Some(match (node, absence) {
-        (_, Absence::Overflow) => "the number is too large".to_string(),
+        (_, NoValue::Overflow) => "the number is too large".to_string(),
         (Node::Call(Function::DurationOfText, text), _) => {
             spans::parse(&code.constant(text[0])?.to_string()).err()?
         }

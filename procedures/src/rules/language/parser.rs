@@ -3,8 +3,8 @@
 
 use super::{
     error::ExpressionError,
-    syntax::{DEPTH_MAX, Form, Name, Operator, Span, Syntax},
-    tokens::{Token, Tokens},
+    syntax::{DEPTH_MAX, SyntaxKind, Name, Operator, Span, Syntax},
+    tokens::{Token, Lexer},
 };
 
 /// The longest text of an expression or a template.
@@ -18,7 +18,7 @@ pub(super) enum Piece<'t> {
 }
 
 struct Parser<'t> {
-    tokens: Tokens<'t>,
+    tokens: Lexer<'t>,
     token: Token<'t>,
     span: Span,
     /// How many expressions the present one stands in.
@@ -96,13 +96,13 @@ fn end_of_braces(text: &str, at: usize) -> Result<usize, ExpressionError> {
         // A raw text's backslashes escape nothing.
         let quote = rest + place;
         let start = if text[..quote].ends_with(['r', 'R']) { quote - 1 } else { quote };
-        rest = Tokens::new(text, start).read()?.1.end as usize;
+        rest = Lexer::new(text, start).read()?.1.end as usize;
     }
 }
 
 impl<'t> Parser<'t> {
     fn new(text: &'t str, at: usize) -> Result<Parser<'t>, ExpressionError> {
-        let mut tokens = Tokens::new(text, at);
+        let mut tokens = Lexer::new(text, at);
         let (token, span) = tokens.read()?;
         Ok(Parser { tokens, token, span, depth: 0, end: span.start })
     }
@@ -159,7 +159,7 @@ impl<'t> Parser<'t> {
             self.expect(":", "a choice goes on with `:` and what counts otherwise")?;
             let that = self.expression()?;
             let span = condition.span.to(that.span);
-            Syntax::new(span, Form::Choice(Box::new([condition, this, that])))?
+            Syntax::new(span, SyntaxKind::Choice(Box::new([condition, this, that])))?
         } else {
             condition
         };
@@ -176,7 +176,7 @@ impl<'t> Parser<'t> {
         while self.take("||")? {
             parts.push(self.both()?);
         }
-        Syntax::new(self.since(parts[0].span.start), Form::Either(parts))
+        Syntax::new(self.since(parts[0].span.start), SyntaxKind::Either(parts))
     }
 
     fn both(&mut self) -> Result<Syntax<'t>, ExpressionError> {
@@ -188,7 +188,7 @@ impl<'t> Parser<'t> {
         while self.take("&&")? {
             parts.push(self.operation(1)?);
         }
-        Syntax::new(self.since(parts[0].span.start), Form::Both(parts))
+        Syntax::new(self.since(parts[0].span.start), SyntaxKind::Both(parts))
     }
 
     /// Comparisons, sums and products, of at least that precedence.
@@ -198,7 +198,7 @@ impl<'t> Parser<'t> {
             self.advance()?;
             let right = self.operation(operator.precedence() + 1)?;
             let span = left.span.to(right.span);
-            left = Syntax::new(span, Form::Operation(operator, Box::new([left, right])))?;
+            left = Syntax::new(span, SyntaxKind::Operation(operator, Box::new([left, right])))?;
         }
         Ok(left)
     }
@@ -233,7 +233,7 @@ impl<'t> Parser<'t> {
             && magnitude == i64::MIN.unsigned_abs()
         {
             self.advance()?;
-            return Syntax::new(self.since(start), Form::Integer(i64::MIN));
+            return Syntax::new(self.since(start), SyntaxKind::Integer(i64::MIN));
         }
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -241,7 +241,7 @@ impl<'t> Parser<'t> {
         }
         let of = Box::new(self.unary()?);
         self.depth -= 1;
-        let form = if sign == Token::Sign("!") { Form::Not(of) } else { Form::Negative(of) };
+        let form = if sign == Token::Sign("!") { SyntaxKind::Not(of) } else { SyntaxKind::Negative(of) };
         Syntax::new(self.since(start), form)
     }
 
@@ -253,9 +253,9 @@ impl<'t> Parser<'t> {
                 let name = self.name("a name follows a dot")?;
                 let form = match self.arguments()? {
                     Some(arguments) => {
-                        Form::Call { target: Some(Box::new(syntax)), function: name, arguments }
+                        SyntaxKind::Call { target: Some(Box::new(syntax)), function: name, arguments }
                     }
-                    None => Form::Member(Box::new(syntax), name),
+                    None => SyntaxKind::Member(Box::new(syntax), name),
                 };
                 syntax = Syntax::new(self.since(start), form)?;
             } else if self.token == Token::Sign("[") {
@@ -308,24 +308,24 @@ impl<'t> Parser<'t> {
                 inner.span = self.since(span.start);
                 return Ok(inner);
             }
-            Token::Sign(_) => Form::List(self.list("]")?),
-            Token::Name("true") => Form::Truth(true),
-            Token::Name("false") => Form::Truth(false),
-            Token::Name("null") => Form::Null,
+            Token::Sign(_) => SyntaxKind::List(self.list("]")?),
+            Token::Name("true") => SyntaxKind::Truth(true),
+            Token::Name("false") => SyntaxKind::Truth(false),
+            Token::Name("null") => SyntaxKind::Null,
             Token::Name(text) => match self.arguments()? {
-                Some(arguments) => Form::Call { target: None, function: Name { text, span }, arguments },
-                None => Form::Name(text),
+                Some(arguments) => SyntaxKind::Call { target: None, function: Name { text, span }, arguments },
+                None => SyntaxKind::Name(text),
             },
             Token::Integer(magnitude) => match i64::try_from(magnitude) {
-                Ok(number) => Form::Integer(number),
+                Ok(number) => SyntaxKind::Integer(number),
                 Err(_) => {
                     let message = format!("{magnitude} is too large for an integer");
                     return Err(ExpressionError::new(span.start as usize, message));
                 }
             },
-            Token::Number(text) => Form::Number(text),
-            Token::Text(text) => Form::Text(text),
-            Token::Binary(bytes) => Form::Binary(bytes),
+            Token::Number(text) => SyntaxKind::Number(text),
+            Token::Text(text) => SyntaxKind::Text(text),
+            Token::Binary(bytes) => SyntaxKind::Binary(bytes),
             Token::End => return Err(self.unexpected("a value should")),
         };
         Syntax::new(self.since(span.start), form)

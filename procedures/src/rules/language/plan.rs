@@ -7,10 +7,10 @@ use tollgate_schema::value::Value;
 use super::{
     code::{Code, Node, NodeId, reached},
     evaluate::Scope,
-    facts::Facts,
+    facts::RuleInputs,
     observed::Observed,
     totals::WindowTotals,
-    walk::Walk,
+    walk::HistoryScan,
 };
 
 /// Answers all questions of a program, in their order. Each step only needs what those before it answered.
@@ -25,7 +25,7 @@ struct Step {
     first: usize,
     count: usize,
     /// Without one, the question is a single value.
-    walk: Option<Walk>,
+    walk: Option<HistoryScan>,
     /// Spares large entities the walk, or a part of it.
     totals: Option<WindowTotals>,
 }
@@ -39,12 +39,12 @@ impl Plan {
         let code = Arc::new(code);
         let mut first = 0;
         let steps = groups.iter().map(|group| {
-            let mut walk: Option<Walk> = None;
+            let mut walk: Option<HistoryScan> = None;
             let mut questions = Vec::new();
             for question in first..first + group.len() {
                 if let Node::Aggregate(aggregate) = code.node(code.questions[question]) {
                     let place = *aggregate as usize;
-                    let walk = walk.get_or_insert_with(|| Walk::new(&code.aggregates[place]));
+                    let walk = walk.get_or_insert_with(|| HistoryScan::new(&code.aggregates[place]));
                     walk.add(&code, question, place);
                     questions.push((question, place));
                 }
@@ -63,7 +63,7 @@ impl Plan {
         code: &Code,
         event: &[Value],
         at_us: i64,
-        facts: &impl Facts,
+        facts: &impl RuleInputs,
         answers: &mut [Observed],
     ) {
         for step in &self.steps {

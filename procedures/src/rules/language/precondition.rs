@@ -4,8 +4,8 @@
 
 use super::{
     cases::{Comparison, Constant, Key, cases},
-    code::{Aggregate, Code, End, Node, NodeId, reached},
-    facts::Facts,
+    code::{Aggregate, Code, Reducer, Node, NodeId, reached},
+    facts::RuleInputs,
     syntax::Operator,
     tally::Range,
 };
@@ -49,7 +49,7 @@ impl Precondition {
 
     /// Whether the history has enough rows for an event at that time.
     #[inline]
-    pub(super) fn is_met(&self, at_us: i64, facts: &impl Facts) -> bool {
+    pub(super) fn is_met(&self, at_us: i64, facts: &impl RuleInputs) -> bool {
         let range = self.range.at(at_us);
         let (mut limits, mut is_met) = (self.after_us.iter(), false);
         let (entity, history) = (usize::from(self.entity), usize::from(self.history));
@@ -72,8 +72,8 @@ fn rows_needed<'a>(code: &'a Code, comparison: &Comparison) -> Option<(&'a Aggre
     let Node::Aggregate(place) = code.node(code.questions[usize::from(*question)]) else { return None };
     let aggregate = &code.aggregates[*place as usize];
     let rows = match (aggregate.end, operator) {
-        (End::Size | End::Exists, Operator::Equal | Operator::GreaterOrEqual) => *key,
-        (End::Size, Operator::Greater) => key + 1,
+        (Reducer::Size | Reducer::Exists, Operator::Equal | Operator::GreaterOrEqual) => *key,
+        (Reducer::Size, Operator::Greater) => key + 1,
         _ => return None,
     };
     let range = Range::around_event(&aggregate.windows)?;

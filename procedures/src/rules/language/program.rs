@@ -8,10 +8,10 @@ use tollgate_schema::{short_copy::append_text, value::Value};
 
 use super::{
     budget,
-    code::{Code, Node, NodeId, Origin, Seen},
+    code::{Code, Node, NodeId, Origin, Subexpression},
     compiler::ExpressionId,
-    evaluate::{Absence, Scope},
-    facts::{Facts, NoFacts},
+    evaluate::{NoValue, Scope},
+    facts::{RuleInputs, NoInputs},
     index::{Index, Verdicts},
     observations::Observations,
     observed::Observed,
@@ -31,9 +31,9 @@ pub enum Truth {
 
 /// Of all conditions of a program, whether they hold.
 #[derive(Clone, Debug)]
-pub struct Judgement(Verdicts);
+pub struct ConditionResults(Verdicts);
 
-impl Judgement {
+impl ConditionResults {
     /// Whether a condition holds.
     pub fn holds(&self, id: ExpressionId) -> Truth {
         match (self.0.holds(id.0), self.0.unknown.binary_search(&id.0)) {
@@ -99,7 +99,7 @@ pub(super) enum Expression {
 pub(super) struct ConditionPart {
     pub(super) origin: Origin,
     pub(super) node: NodeId,
-    pub(super) seen: Vec<Seen>,
+    pub(super) seen: Vec<Subexpression>,
 }
 
 #[derive(Debug, Default)]
@@ -164,20 +164,20 @@ impl Program {
     /// False if no condition can hold for an event at that time, which is much cheaper to find out than to
     /// observe and judge it. True promises nothing.
     #[inline]
-    pub fn may_hit(&self, at_us: i64, facts: &impl Facts) -> bool {
+    pub fn may_hit(&self, at_us: i64, facts: &impl RuleInputs) -> bool {
         self.precondition.as_ref().is_none_or(|precondition| precondition.is_met(at_us, facts))
     }
 
     /// Looks at everything that the expressions ask of the store about an event. `event`: its values in the
     /// order of [`Names::variables`](super::Names); `at_us`: its time.
-    pub fn observe(&self, event: &[Value], at_us: i64, facts: &impl Facts) -> Observations {
+    pub fn observe(&self, event: &[Value], at_us: i64, facts: &impl RuleInputs) -> Observations {
         let mut seen = Observations { values: Vec::with_capacity(self.code.questions.len()) };
         self.observe_into(&mut seen, event, at_us, facts);
         seen
     }
 
     /// The same into observations of an earlier event, whose memory is used again.
-    pub fn observe_into(&self, seen: &mut Observations, event: &[Value], at_us: i64, facts: &impl Facts) {
+    pub fn observe_into(&self, seen: &mut Observations, event: &[Value], at_us: i64, facts: &impl RuleInputs) {
         budget::charge(self.base_cost);
         seen.values.resize_with(self.code.questions.len(), Observed::default);
         self.plan.observe(&self.code, event, at_us, facts, &mut seen.values);
@@ -185,14 +185,14 @@ impl Program {
 
     /// Judges all conditions at once, which costs much less than to ask for each.
     #[inline]
-    pub fn judge(&self, event: &[Value], at_us: i64, seen: &Observations) -> Judgement {
-        Judgement(self.index.judge(&self.judging(event, at_us, seen)))
+    pub fn judge(&self, event: &[Value], at_us: i64, seen: &Observations) -> ConditionResults {
+        ConditionResults(self.index.judge(&self.judging(event, at_us, seen)))
     }
 
     /// Whether a condition is [`Truth::Unknown`] because a number is too large for its type.
     #[cold]
     pub fn overflows(&self, id: ExpressionId, event: &[Value], at_us: i64, seen: &Observations) -> bool {
-        self.judging(event, at_us, seen).truth(self.condition(id)) == Err(Absence::Overflow)
+        self.judging(event, at_us, seen).truth(self.condition(id)) == Err(NoValue::Overflow)
     }
 
     /// Whether a condition holds.
@@ -329,7 +329,7 @@ impl Program {
     /// Where everything is known that will ever be.
     #[inline]
     pub(super) fn judging<'a>(&'a self, event: &'a [Value], at_us: i64, seen: &'a Observations) -> Scope<'a> {
-        Scope::new(&self.code, event, at_us, &seen.values, &NoFacts)
+        Scope::new(&self.code, event, at_us, &seen.values, &NoInputs)
     }
 
     fn truth(&self, scope: &Scope<'_>, node: NodeId) -> Truth {

@@ -3,7 +3,7 @@
 
 use super::{
     calendar::Unit,
-    code::{Aggregate, End, Node, NodeId, Place, Step, Window, reached},
+    code::{Aggregate, Reducer, Node, NodeId, ColumnLocation, Step, Window, reached},
     compiler::ExpressionId,
     program::Program,
     totals::Signatures,
@@ -76,7 +76,7 @@ impl Program {
                         reach_us: reach_us(aggregate),
                         rows: match (aggregate.steps.first(), aggregate.end) {
                             (Some(Step::Recent(rows)), _) => Some(*rows),
-                            (None, End::OfNewestRow) => Some(1),
+                            (None, Reducer::OfNewestRow) => Some(1),
                             _ => None,
                         },
                         is_row_by_row: computation(code, aggregate).is_none(),
@@ -102,7 +102,7 @@ impl Program {
         let code = self.code();
         let is_read = |column: &usize| {
             let wanted =
-                (entity, Place::new(table.layout.slots[*column], table.columns[*column].column_type));
+                (entity, ColumnLocation::new(table.layout.slots[*column], table.columns[*column].column_type));
             code.questions.iter().any(|question| match code.node(*question) {
                 Node::EntityColumn { entity, place, .. } => (usize::from(*entity), *place) == wanted,
                 _ => false,

@@ -4,7 +4,7 @@
 use tollgate_schema::value::Value;
 
 use super::{
-    code::{ModelCall, NodeId, Seen},
+    code::{ModelCall, NodeId, Subexpression},
     evaluate::Scope,
     observations::Observations,
     program::{Program, shown},
@@ -13,7 +13,7 @@ use super::{
 
 /// An expression that a model can take: a number, or true or false.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::rules) struct ModelInput(pub(super) Seen);
+pub(in crate::rules) struct ModelInput(pub(super) Subexpression);
 
 impl ModelCall {
     // The model's numbers stay out of the frames of the evaluation, which recurses.
@@ -51,7 +51,7 @@ impl Program {
         seen: &Observations,
     ) -> Vec<ModelScore<'_>> {
         let (code, scope) = (self.code(), self.judging(event, at_us, seen));
-        let input = |input: &Seen| (self.written(input.origin), shown(&scope, input.node));
+        let input = |input: &Subexpression| (self.written(input.origin), shown(&scope, input.node));
         let scores = code.models.iter().zip(&code.scores).map(|(call, score)| ModelScore {
             name: &call.name,
             score: shown(&scope, *score),

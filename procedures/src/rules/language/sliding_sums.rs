@@ -9,7 +9,7 @@ use tollgate_schema::row::RowRef;
 
 use super::{
     column_sums::{Computation, put_result},
-    facts::Facts,
+    facts::RuleInputs,
     filter::decimal_at,
     observed::Observed,
     scalar::Kind,
@@ -42,13 +42,13 @@ struct Answer {
 type CountAndSum = (i64, i128);
 
 /// The totals of the windows that a walk has left.
-struct Notes<'a> {
+struct ClosedWindows<'a> {
     beginnings_us: &'a [i64],
     at_us: i64,
     totals: ArrayVec<CountAndSum, WINDOWS_MAX>,
 }
 
-impl Notes<'_> {
+impl ClosedWindows<'_> {
     /// Leaves the windows that a row of that time is too old for, and answers where the next one begins.
     #[inline(always)]
     fn leave_windows(&mut self, time_us: i64, totals: CountAndSum) -> Option<i64> {
@@ -98,12 +98,12 @@ impl SlidingSums {
     #[inline]
     pub(super) fn observe(
         &self,
-        past: PastRows<'_, impl Facts>,
+        past: PastRows<'_, impl RuleInputs>,
         first: usize,
         answers: &mut [Observed],
     ) -> Option<usize> {
         let mut notes =
-            Notes { beginnings_us: &self.beginnings_us, at_us: past.at_us, totals: ArrayVec::new() };
+            ClosedWindows { beginnings_us: &self.beginnings_us, at_us: past.at_us, totals: ArrayVec::new() };
         let is_regular = Cell::new(true);
         let all = match self.summand {
             None => past.add_up(|_| 0, &mut notes),
@@ -139,12 +139,12 @@ impl SlidingSums {
     }
 }
 
-impl<'a, F: Facts> PastRows<'a, F> {
+impl<'a, F: RuleInputs> PastRows<'a, F> {
     /// Walks as far as the longest window goes, and answers the totals of all that it has seen.
     #[inline(never)]
-    fn add_up(self, summand: impl Fn(RowRef<'a>) -> i128, notes: &mut Notes<'_>) -> CountAndSum {
+    fn add_up(self, summand: impl Fn(RowRef<'a>) -> i128, notes: &mut ClosedWindows<'_>) -> CountAndSum {
         let PastRows { facts, entity, history, time_offset, at_us } = self;
-        let start = WalkPosition { time_offset, after_us: i64::MAX, totals: (0, 0) };
+        let start = ScanPosition { time_offset, after_us: i64::MAX, totals: (0, 0) };
         // Each way has a cursor of its own: one that the slower way may borrow can't stay in registers.
         if let Some(rows) = facts.rows_together(entity, history, at_us) {
             let mut cursor = start;
@@ -162,21 +162,21 @@ impl<'a, F: Facts> PastRows<'a, F> {
 
 /// How far a walk has come.
 #[derive(Clone, Copy)]
-struct WalkPosition {
+struct ScanPosition {
     time_offset: usize,
     /// Where the window begins that it is in.
     after_us: i64,
     totals: CountAndSum,
 }
 
-impl WalkPosition {
+impl ScanPosition {
     /// False if the row is too old for all windows.
     #[inline(always)]
     fn take<'a>(
         &mut self,
         row: RowRef<'a>,
         summand: impl Fn(RowRef<'a>) -> i128,
-        notes: &mut Notes<'_>,
+        notes: &mut ClosedWindows<'_>,
     ) -> bool {
         let time_us = row.integer(self.time_offset, 8);
         if time_us <= self.after_us {
@@ -200,7 +200,7 @@ mod tests {
     /// Rows of a time and a number, oldest first.
     struct Rows(Vec<Vec<u8>>);
 
-    impl Facts for Rows {
+    impl RuleInputs for Rows {
         fn is_known(&self, _: usize) -> bool {
             true
         }

@@ -34,11 +34,11 @@ pub(super) struct Syntax<'t> {
     pub(super) span: Span,
     /// Nodes from here down to the deepest leaf.
     depth: u16,
-    pub(super) form: Form<'t>,
+    pub(super) form: SyntaxKind<'t>,
 }
 
 #[derive(Debug)]
-pub(super) enum Form<'t> {
+pub(super) enum SyntaxKind<'t> {
     Integer(i64),
     /// A number with a point or an exponent, as it is written, without a sign.
     Number(&'t str),
@@ -156,16 +156,16 @@ impl Operator {
 
 impl<'t> Syntax<'t> {
     /// Refuses a tree that is too deep.
-    pub(super) fn new(span: Span, form: Form<'t>) -> Result<Syntax<'t>, ExpressionError> {
+    pub(super) fn new(span: Span, form: SyntaxKind<'t>) -> Result<Syntax<'t>, ExpressionError> {
         let deepest = |nodes: &[Syntax<'_>]| nodes.iter().map(|node| node.depth).max().unwrap_or(0);
         let below = match &form {
-            Form::Member(of, _) | Form::Not(of) | Form::Negative(of) => of.depth,
-            Form::Call { target, arguments, .. } => {
+            SyntaxKind::Member(of, _) | SyntaxKind::Not(of) | SyntaxKind::Negative(of) => of.depth,
+            SyntaxKind::Call { target, arguments, .. } => {
                 deepest(arguments).max(target.as_ref().map_or(0, |of| of.depth))
             }
-            Form::List(nodes) | Form::Both(nodes) | Form::Either(nodes) => deepest(nodes),
-            Form::Operation(_, sides) => deepest(&sides[..]),
-            Form::Choice(parts) => deepest(&parts[..]),
+            SyntaxKind::List(nodes) | SyntaxKind::Both(nodes) | SyntaxKind::Either(nodes) => deepest(nodes),
+            SyntaxKind::Operation(_, sides) => deepest(&sides[..]),
+            SyntaxKind::Choice(parts) => deepest(&parts[..]),
             _ => 0,
         };
         if below >= DEPTH_MAX {

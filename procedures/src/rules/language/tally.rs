@@ -6,8 +6,8 @@ use tollgate_schema::{row::RowRef, value::Decimal};
 
 use super::{
     budget,
-    code::{Aggregate, End, Resource, Step, Window},
-    evaluate::{Absence, Outcome, Scope},
+    code::{Aggregate, Reducer, Resource, Step, Window},
+    evaluate::{NoValue, Outcome, Scope},
     scalar::{Kind, Scalar},
 };
 
@@ -82,7 +82,7 @@ impl Range {
 }
 
 /// What has been seen of a history so far.
-pub(super) struct Tally<'a> {
+pub(super) struct AggregateState<'a> {
     aggregate: &'a Aggregate,
     /// At one of its rows.
     scope: Scope<'a>,
@@ -99,24 +99,24 @@ pub(super) struct Tally<'a> {
     sum: Sum,
     result: Option<Scalar<'a>>,
     /// A condition or an element needs what the event does not have, or a number is too large.
-    failure: Option<Absence>,
+    failure: Option<NoValue>,
 }
 
-impl<'a> Tally<'a> {
+impl<'a> AggregateState<'a> {
     /// Fails when the event or a row around it does not say where the history begins.
-    pub(super) fn new(aggregate: &'a Aggregate, scope: &Scope<'a>) -> Outcome<Tally<'a>> {
+    pub(super) fn new(aggregate: &'a Aggregate, scope: &Scope<'a>) -> Outcome<AggregateState<'a>> {
         if !scope.source.is_known(usize::from(aggregate.entity)) {
-            return Err(Absence::Event);
+            return Err(NoValue::Event);
         }
         let steps = aggregate.steps.iter().map(|step| match step {
             Step::Recent(rows) => i64::from(*rows),
             Step::Filter(_) | Step::Session(_) => scope.at_us,
         });
-        Ok(Tally {
+        Ok(AggregateState {
             aggregate,
             scope: scope.inner(),
             // An overflow here counts as a missing value, as it does in a walk.
-            range: Range::of(&aggregate.windows, scope).map_err(|absence| absence.min(Absence::Event))?,
+            range: Range::of(&aggregate.windows, scope).map_err(|absence| absence.min(NoValue::Event))?,
             steps: steps.collect(),
             seen: BTreeSet::new(),
             row_cost: READ_STEPS + scope.code.row_weight(aggregate),
@@ -130,7 +130,7 @@ impl<'a> Tally<'a> {
     /// The value of a history that is walked for this one alone.
     pub(super) fn evaluate(scope: &Scope<'a>, aggregate: &'a Aggregate) -> Outcome<Scalar<'a>> {
         budget::charge(SEEK_STEPS);
-        let mut tally = Tally::new(aggregate, scope)?;
+        let mut tally = AggregateState::new(aggregate, scope)?;
         let until_us = tally.range.until_us;
         let (entity, history) = (usize::from(aggregate.entity), usize::from(aggregate.history));
         scope.source.visit_history(entity, history, until_us, &mut |row| tally.add(row));
@@ -153,44 +153,44 @@ impl<'a> Tally<'a> {
         }
         self.scope.set_row(row);
         match self.pass(time_us) {
-            Ok(Passage::Through) => {}
-            Ok(Passage::Held) | Err(Absence::Row) => return true,
-            Ok(Passage::Closed) => return false,
+            Ok(StepOutcome::Through) => {}
+            Ok(StepOutcome::Held) | Err(NoValue::Row) => return true,
+            Ok(StepOutcome::Closed) => return false,
             Err(absence) => return self.spoil(absence),
         }
         let more = self.count_in();
         more && !self.is_closed()
     }
 
-    fn spoil(&mut self, absence: Absence) -> bool {
+    fn spoil(&mut self, absence: NoValue) -> bool {
         self.failure = self.failure.max(Some(absence));
         // A row that is found decides even then.
-        self.aggregate.end == End::Exists
+        self.aggregate.end == Reducer::Exists
     }
 
-    fn pass(&mut self, time_us: i64) -> Outcome<Passage> {
+    fn pass(&mut self, time_us: i64) -> Outcome<StepOutcome> {
         for (step, state) in self.aggregate.steps.iter().zip(&mut self.steps) {
             match step {
                 Step::Filter(condition) => {
                     if !self.scope.truth(*condition)? {
-                        return Ok(Passage::Held);
+                        return Ok(StepOutcome::Held);
                     }
                 }
                 Step::Recent(_) => {
                     if *state == 0 {
-                        return Ok(Passage::Closed);
+                        return Ok(StepOutcome::Closed);
                     }
                     *state -= 1;
                 }
                 Step::Session(gap_us) => {
                     if state.saturating_sub(time_us) >= *gap_us {
-                        return Ok(Passage::Closed);
+                        return Ok(StepOutcome::Closed);
                     }
                     *state = time_us;
                 }
             }
         }
-        Ok(Passage::Through)
+        Ok(StepOutcome::Through)
     }
 
     /// Whether a `recent` has let all its rows through.
@@ -201,12 +201,12 @@ impl<'a> Tally<'a> {
 
     /// Counts the row that the scope is at. Whether older ones matter.
     fn count_in(&mut self) -> bool {
-        let is_of_row = matches!(self.aggregate.end, End::OfNewestRow | End::OfOldestRow);
+        let is_of_row = matches!(self.aggregate.end, Reducer::OfNewestRow | Reducer::OfOldestRow);
         let element = match self.aggregate.element.map(|element| self.scope.scalar(element)) {
             None => None,
             Some(Ok(element)) => Some(element),
-            Some(Err(Absence::Row)) if is_of_row => None,
-            Some(Err(Absence::Row)) => return true,
+            Some(Err(NoValue::Row)) if is_of_row => None,
+            Some(Err(NoValue::Row)) => return true,
             Some(Err(absence)) => return self.spoil(absence),
         };
         if self.aggregate.is_distinct
@@ -219,21 +219,21 @@ impl<'a> Tally<'a> {
         }
         self.count += 1;
         match self.aggregate.end {
-            End::Size => true,
-            End::Exists => false,
-            End::Newest | End::OfNewestRow => {
+            Reducer::Size => true,
+            Reducer::Exists => false,
+            Reducer::Newest | Reducer::OfNewestRow => {
                 self.result = element;
                 false
             }
-            End::Oldest | End::OfOldestRow => {
+            Reducer::Oldest | Reducer::OfOldestRow => {
                 self.result = element;
                 true
             }
-            End::Sum | End::Average => {
-                element.is_none_or(|element| self.sum.add(&element) || self.spoil(Absence::Overflow))
+            Reducer::Sum | Reducer::Average => {
+                element.is_none_or(|element| self.sum.add(&element) || self.spoil(NoValue::Overflow))
             }
-            End::Least => self.keep(element, Ordering::Less),
-            End::Greatest => self.keep(element, Ordering::Greater),
+            Reducer::Least => self.keep(element, Ordering::Less),
+            Reducer::Greatest => self.keep(element, Ordering::Greater),
         }
     }
 
@@ -249,12 +249,12 @@ impl<'a> Tally<'a> {
     pub(super) fn finish(self) -> Outcome<Scalar<'a>> {
         let kind = self.aggregate.element.map_or(Kind::Integer, |element| self.scope.code.kind(element));
         match (self.aggregate.end, self.failure) {
-            (End::Exists, _) if self.count > 0 => Ok(Scalar::Truth(true)),
+            (Reducer::Exists, _) if self.count > 0 => Ok(Scalar::Truth(true)),
             (_, Some(absence)) => Err(absence),
-            (End::Exists, _) => Ok(Scalar::Truth(false)),
-            (End::Size, _) => Ok(Scalar::Integer(self.count)),
-            (end @ (End::Sum | End::Average), _) => self.sum.result(kind, end == End::Average, self.count),
-            _ => self.result.ok_or(Absence::Row),
+            (Reducer::Exists, _) => Ok(Scalar::Truth(false)),
+            (Reducer::Size, _) => Ok(Scalar::Integer(self.count)),
+            (end @ (Reducer::Sum | Reducer::Average), _) => self.sum.result(kind, end == Reducer::Average, self.count),
+            _ => self.result.ok_or(NoValue::Row),
         }
     }
 }
@@ -277,7 +277,7 @@ impl Ord for Ordered<'_> {
     }
 }
 
-enum Passage {
+enum StepOutcome {
     Through,
     /// This row does not belong here.
     Held,
@@ -301,9 +301,9 @@ impl Sum {
 
     pub(super) fn result(self, kind: Kind, is_average: bool, count: i64) -> Outcome<Scalar<'static>> {
         match (is_average, count) {
-            (true, 0) => Err(Absence::Row),
-            (true, _) => self.average(kind, count).ok_or(Absence::Overflow),
-            (false, _) => self.total(kind).ok_or(Absence::Overflow),
+            (true, 0) => Err(NoValue::Row),
+            (true, _) => self.average(kind, count).ok_or(NoValue::Overflow),
+            (false, _) => self.total(kind).ok_or(NoValue::Overflow),
         }
     }
 

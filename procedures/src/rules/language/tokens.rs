@@ -23,15 +23,15 @@ const SIGNS: [&str; 25] = [
 
 /// Reads a text word by word.
 #[derive(Clone, Debug)]
-pub(super) struct Tokens<'t> {
+pub(super) struct Lexer<'t> {
     pub(super) text: &'t str,
     next: usize,
 }
 
-impl<'t> Tokens<'t> {
+impl<'t> Lexer<'t> {
     /// From that byte on, which begins a character.
-    pub(super) fn new(text: &'t str, at: usize) -> Tokens<'t> {
-        Tokens { text, next: at }
+    pub(super) fn new(text: &'t str, at: usize) -> Lexer<'t> {
+        Lexer { text, next: at }
     }
 
     fn rest(&self) -> &'t [u8] {
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Vec<Token<'_>>, ExpressionError> {
-        let mut tokens = Tokens::new(text, 0);
+        let mut tokens = Lexer::new(text, 0);
         let mut read = Vec::new();
         loop {
             match tokens.read()?.0 {

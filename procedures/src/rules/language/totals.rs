@@ -1,5 +1,5 @@
 //! Counts and sums over the windows of an entity with many events, taken from running totals that the store
-//! keeps. They give what a [`Walk`] gives, so nothing but time depends on whether an entity has them.
+//! keeps. They give what a [`HistoryScan`] gives, so nothing but time depends on whether an entity has them.
 
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 
@@ -13,15 +13,15 @@ use tollgate_schema::{
 
 use super::{
     budget,
-    code::{Aggregate, Code, End, Node, NodeId, Place, Step, Window},
+    code::{Aggregate, Code, Reducer, Node, NodeId, ColumnLocation, Step, Window},
     column_sums::put_result,
-    evaluate::{Absence, Outcome, Scope, fixed_integer},
-    facts::{Facts, NoFacts},
+    evaluate::{NoValue, Outcome, Scope, fixed_integer},
+    facts::{RuleInputs, NoInputs},
     filter::Filter,
     observed::Observed,
     scalar::Kind,
     tally::Range,
-    walk::Walk,
+    walk::HistoryScan,
 };
 
 /// No table has enough rows for a sum of such numbers to overflow. With larger ones it depends on the order
@@ -45,13 +45,13 @@ pub(super) struct WindowTotals {
     spans: Vec<Option<Range>>,
     answers: Vec<Answer>,
     /// Answers the questions that totals can't.
-    rest: Option<Walk>,
+    rest: Option<HistoryScan>,
 }
 
 #[derive(Debug)]
 struct Answer {
     question: usize,
-    end: End,
+    end: Reducer,
     kind: Kind,
     window: usize,
     /// Places among the totals; one and the same unless it is an average.
@@ -68,11 +68,11 @@ impl WindowTotals {
         for &(question, place) in questions {
             let aggregate = &code.aggregates[place];
             let Some((window, selection)) = signatures.of_aggregate(aggregate) else {
-                rest.get_or_insert_with(|| Walk::new(aggregate)).add(code, question, place);
+                rest.get_or_insert_with(|| HistoryScan::new(aggregate)).add(code, question, place);
                 continue;
             };
             windows.insert(window, aggregate.windows.clone());
-            let are_sums = [matches!(aggregate.end, End::Sum | End::Average), aggregate.end == End::Sum];
+            let are_sums = [matches!(aggregate.end, Reducer::Sum | Reducer::Average), aggregate.end == Reducer::Sum];
             terms.extend(are_sums.map(|is_sum| ((selection, is_sum), Term::new(code, place, is_sum))));
             answers.push((question, aggregate, window, are_sums.map(|is_sum| (selection, is_sum))));
         }
@@ -106,9 +106,9 @@ impl WindowTotals {
     #[inline]
     pub(super) fn observe<'a>(
         &'a self,
-        walk: &'a Walk,
+        walk: &'a HistoryScan,
         scope: &Scope<'a>,
-        facts: &'a impl Facts,
+        facts: &'a impl RuleInputs,
         first: usize,
         answers: &mut [Observed],
     ) {
@@ -172,9 +172,9 @@ impl WindowTotals {
             let (sum, count) = (total(window, sum), total(window, count) as i64);
             let answer = &mut answers[question - first];
             match end {
-                End::Size => *answer = Observed::Integer(count),
-                End::Exists => *answer = Observed::Truth(count > 0),
-                _ => put_result(answer, sum, kind, end == End::Average, count),
+                Reducer::Size => *answer = Observed::Integer(count),
+                Reducer::Exists => *answer = Observed::Truth(count > 0),
+                _ => put_result(answer, sum, kind, end == Reducer::Average, count),
             }
         }
         true
@@ -210,7 +210,7 @@ impl Summands for Terms {
                 }
                 Term::Expression { aggregate, is_sum } => match self.summand(aggregate, is_sum, row) {
                     Ok(summand) if summand.unsigned_abs() <= SUMMAND_MAX => (place, summand),
-                    Err(Absence::Row) => continue,
+                    Err(NoValue::Row) => continue,
                     _ => (self.terms.len(), 1),
                 },
             };
@@ -225,7 +225,7 @@ impl Term {
         let Aggregate { steps, element, .. } = &code.aggregates[aggregate];
         match (&steps[..], element.map(|element| Filter::column(code, element))) {
             ([], None) => Term::Rows,
-            ([], Some(Some((Place::Fixed { offset, width }, Kind::Integer)))) if is_sum => {
+            ([], Some(Some((ColumnLocation::Fixed { offset, width }, Kind::Integer)))) if is_sum => {
                 Term::Column { offset, width }
             }
             _ => Term::Expression { aggregate, is_sum },
@@ -237,11 +237,11 @@ impl Terms {
     fn summand(&self, aggregate: usize, is_sum: bool, row: RowRef<'_>) -> Outcome<i128> {
         let (summand, steps) = budget::measure(SUMMAND_STEPS, || self.evaluate(aggregate, is_sum, row));
         budget::charge(steps);
-        summand.unwrap_or(Err(Absence::Overflow))
+        summand.unwrap_or(Err(NoValue::Overflow))
     }
 
     fn evaluate(&self, aggregate: usize, is_sum: bool, row: RowRef<'_>) -> Outcome<i128> {
-        let mut scope = Scope::new(&self.code, &[], 0, &[], &NoFacts).inner();
+        let mut scope = Scope::new(&self.code, &[], 0, &[], &NoInputs).inner();
         scope.set_row(row);
         let aggregate = &self.code.aggregates[aggregate];
         budget::charge(self.code.row_weight(aggregate));
@@ -277,9 +277,9 @@ impl<'a> Signatures<'a> {
     pub(super) fn of_aggregate(&mut self, aggregate: &Aggregate) -> Option<(u128, u128)> {
         let code = self.code;
         let is_additive = match aggregate.end {
-            End::Size | End::Exists => true,
+            Reducer::Size | Reducer::Exists => true,
             // A sum of floats depends on their order.
-            End::Sum | End::Average => {
+            Reducer::Sum | Reducer::Average => {
                 matches!(code.kind(aggregate.element?), Kind::Integer | Kind::Decimal | Kind::Duration)
             }
             _ => false,

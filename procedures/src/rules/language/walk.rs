@@ -1,5 +1,5 @@
 //! Everything that is asked of one history, answered by one walk over its rows, newest first. Most of it is
-//! computed for many rows at once; what has no such form is a [`Tally`], which takes the same rows one by
+//! computed for many rows at once; what has no such form is a [`AggregateState`], which takes the same rows one by
 //! one.
 
 use arrayvec::ArrayVec;
@@ -7,15 +7,15 @@ use tollgate_schema::row::RowRef;
 
 use super::{
     budget,
-    code::{Aggregate, Code, End, Node, NodeId, Place, Step, Window},
+    code::{Aggregate, Code, Reducer, Node, NodeId, ColumnLocation, Step, Window},
     column_sums::{Accumulator, Computation, RunningTotals},
     evaluate::Scope,
-    facts::Facts,
+    facts::RuleInputs,
     filter::{Filter, ROWS_MAX},
     observed::Observed,
     scalar::Kind,
     sliding_sums::{PastRows, SlidingSums},
-    tally::{Range, Tally},
+    tally::{Range, AggregateState},
 };
 
 /// Budget steps for one pass over a batch of [`ROWS_MAX`] rows.
@@ -23,7 +23,7 @@ const BATCH_STEPS: u64 = 16;
 
 /// How a history is walked.
 #[derive(Debug)]
-pub(super) struct Walk {
+pub(super) struct HistoryScan {
     entity: usize,
     history: usize,
     time_offset: usize,
@@ -63,9 +63,9 @@ struct Answer {
     computation: Computation,
 }
 
-impl Walk {
-    pub(super) fn new(aggregate: &Aggregate) -> Walk {
-        Walk {
+impl HistoryScan {
+    pub(super) fn new(aggregate: &Aggregate) -> HistoryScan {
+        HistoryScan {
             entity: usize::from(aggregate.entity),
             history: usize::from(aggregate.history),
             time_offset: aggregate.time_offset as usize,
@@ -119,7 +119,7 @@ impl Walk {
     pub(super) fn observe<'a>(
         &'a self,
         scope: &Scope<'a>,
-        facts: &'a impl Facts,
+        facts: &'a impl RuleInputs,
         first: usize,
         answers: &mut [Observed],
     ) -> usize {
@@ -127,7 +127,7 @@ impl Walk {
             self.answer_nothing(first, answers);
             return 0;
         }
-        let Walk { entity, history, time_offset, .. } = *self;
+        let HistoryScan { entity, history, time_offset, .. } = *self;
         let past = PastRows { facts, entity, history, time_offset, at_us: scope.at_us };
         let rows = self.sliding_sums.as_ref().and_then(|sums| sums.observe(past, first, answers));
         rows.unwrap_or_else(|| self.observe_in_batches(scope, facts, first, answers))
@@ -145,7 +145,7 @@ impl Walk {
     fn observe_in_batches<'a>(
         &'a self,
         scope: &Scope<'a>,
-        facts: &'a impl Facts,
+        facts: &'a impl RuleInputs,
         first: usize,
         answers: &mut [Observed],
     ) -> usize {
@@ -153,7 +153,7 @@ impl Walk {
         let mut selected = Selected::new(self.windows.len());
         let mut others = Vec::new();
         for (question, aggregate) in &self.others {
-            let Ok(tally) = Tally::new(&scope.code.aggregates[*aggregate], scope) else {
+            let Ok(tally) = AggregateState::new(&scope.code.aggregates[*aggregate], scope) else {
                 answers[question - first] = Observed::Missing;
                 continue;
             };
@@ -217,7 +217,7 @@ impl Walk {
     #[inline]
     fn gather<'a>(
         &self,
-        facts: &'a impl Facts,
+        facts: &'a impl RuleInputs,
         Range { after_us, until_us }: Range,
         rows: &mut Rows<'a>,
         make_room: &mut dyn FnMut(&mut Rows<'a>) -> bool,
@@ -278,7 +278,7 @@ impl Group {
         }
         for answer in &self.answers {
             let aggregate = &scope.code.aggregates[answer.aggregate];
-            answers[answer.question - first] = Tally::evaluate(scope, aggregate).into();
+            answers[answer.question - first] = AggregateState::evaluate(scope, aggregate).into();
         }
     }
 }
@@ -306,14 +306,14 @@ impl<'a> Rows<'a> {
 /// Whether a node may look at a string of a row.
 fn reads_strings(code: &Code, node: NodeId) -> bool {
     let mut reads =
-        matches!(code.node(node), Node::Column { place: Place::Tail { .. }, .. } | Node::Aggregate(_));
+        matches!(code.node(node), Node::Column { place: ColumnLocation::Tail { .. }, .. } | Node::Aggregate(_));
     code.visit_parts(node, |part| reads = reads || code.facet(part).levels > 0 && reads_strings(code, part));
     reads
 }
 
 /// Takes rows one by one. Whether older ones matter.
 #[inline]
-fn tally<'a>(tallies: &mut [(usize, Tally<'a>, bool)], rows: &[RowRef<'a>]) -> bool {
+fn tally<'a>(tallies: &mut [(usize, AggregateState<'a>, bool)], rows: &[RowRef<'a>]) -> bool {
     let mut goes_on = false;
     for (_, tally, is_open) in tallies {
         *is_open = *is_open && rows.iter().all(|row| tally.add(*row));
@@ -324,7 +324,7 @@ fn tally<'a>(tallies: &mut [(usize, Tally<'a>, bool)], rows: &[RowRef<'a>]) -> b
 
 /// The times of a walk's windows.
 struct Ranges<'w> {
-    walk: &'w Walk,
+    walk: &'w HistoryScan,
     at_us: i64,
     /// One for each window, if some lie otherwise around each event.
     computed: Vec<Range>,
@@ -339,7 +339,7 @@ const NEVER: Range = Range { after_us: i64::MAX, until_us: i64::MIN };
 
 impl<'w> Ranges<'w> {
     #[inline]
-    fn new(walk: &'w Walk, scope: &Scope<'_>) -> Ranges<'w> {
+    fn new(walk: &'w HistoryScan, scope: &Scope<'_>) -> Ranges<'w> {
         let at_us = scope.at_us;
         let mut ranges = Ranges { walk, at_us, computed: Vec::new(), all: NEVER, are_missing: false };
         match walk.all {
@@ -434,30 +434,30 @@ pub(super) fn computation(code: &Code, aggregate: &Aggregate) -> Option<(Vec<Fil
         None => None,
         Some(element) => Some(Filter::column(code, element)?),
     };
-    let is_of_row = matches!(aggregate.end, End::OfNewestRow | End::OfOldestRow);
+    let is_of_row = matches!(aggregate.end, Reducer::OfNewestRow | Reducer::OfOldestRow);
     let may_miss = aggregate.element.is_some_and(|element| code.may_miss(element));
     if let (Some((place, kind)), true) = (column, may_miss && !is_of_row) {
         filters.push(Filter::Present(place, kind));
     }
     let computation = match (aggregate.end, column) {
-        (End::Exists, _) => Computation::Exists,
-        (End::Size, Some((Place::Fixed { offset, width }, Kind::Integer | Kind::Time)))
+        (Reducer::Exists, _) => Computation::Exists,
+        (Reducer::Size, Some((ColumnLocation::Fixed { offset, width }, Kind::Integer | Kind::Time)))
             if aggregate.is_distinct =>
         {
             Computation::DistinctIntegers { offset: offset as usize, width: usize::from(width) }
         }
         _ if aggregate.is_distinct => return None,
-        (End::Size, _) => Computation::Size,
-        (End::Sum | End::Average, Some((Place::Fixed { offset, width }, kind))) => {
-            let (offset, is_average) = (offset as usize, aggregate.end == End::Average);
+        (Reducer::Size, _) => Computation::Size,
+        (Reducer::Sum | Reducer::Average, Some((ColumnLocation::Fixed { offset, width }, kind))) => {
+            let (offset, is_average) = (offset as usize, aggregate.end == Reducer::Average);
             match kind {
                 Kind::Decimal => Computation::DecimalSum { offset, is_average },
                 Kind::Integer => Computation::IntegerSum { offset, width: usize::from(width), is_average },
                 _ => return None,
             }
         }
-        (End::Newest | End::OfNewestRow, _) => Computation::Newest(aggregate.element?),
-        (End::Oldest | End::OfOldestRow, _) => Computation::Oldest(aggregate.element?),
+        (Reducer::Newest | Reducer::OfNewestRow, _) => Computation::Newest(aggregate.element?),
+        (Reducer::Oldest | Reducer::OfOldestRow, _) => Computation::Oldest(aggregate.element?),
         _ => return None,
     };
     Some((filters, computation))

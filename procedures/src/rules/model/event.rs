@@ -4,7 +4,7 @@ use super::{
     event_time::{TimeBounds, TimeMode},
     ids::{DecisionId, decision_id},
     input::InputBounds,
-    outputs::{Fill, Told},
+    outputs::{ColumnSource, OutputField},
     text::is_token,
 };
 use crate::parameter::{Parameter, ParameterError};
@@ -49,7 +49,7 @@ pub struct EventTable {
     pub(crate) money: Option<usize>,
     /// The table's column names. `fills` has the source of each column.
     pub(crate) column_names: Vec<String>,
-    pub(crate) fills: Vec<Fill>,
+    pub(crate) fills: Vec<ColumnSource>,
     /// The values that default to the decision time: the timestamp and each DEFAULT NOW column.
     pub(crate) now_values: Vec<usize>,
     pub(crate) ttl: Option<Ttl>,
@@ -65,7 +65,7 @@ impl EventTable {
 
     /// Returns the table column that stores a value.
     pub(crate) fn column_of(&self, value: usize) -> Option<usize> {
-        self.fills.iter().position(|fill| *fill == Fill::Value(value))
+        self.fills.iter().position(|fill| *fill == ColumnSource::Value(value))
     }
 
     /// Returns the type of a numeric parameter. All integer types map to BIGINT.
@@ -103,14 +103,14 @@ impl EventTable {
             .map_or_else(|| self.decision_id(text), |id| self.decision_id(&id.to_string()))
     }
 
-    pub(crate) fn type_of(&self, told: Told) -> Type {
+    pub(crate) fn type_of(&self, told: OutputField) -> Type {
         match told {
-            Told::Value(value) => match self.parameters.get(value) {
+            OutputField::Value(value) => match self.parameters.get(value) {
                 Some(parameter) => parameter.column_type,
                 None => Type::Timestamp,
             },
-            Told::At => Type::Timestamp,
-            Told::Score | Told::Coverage => Type::SmallInt,
+            OutputField::At => Type::Timestamp,
+            OutputField::Score | OutputField::Coverage => Type::SmallInt,
             _ => VARCHAR_DEFAULT,
         }
     }

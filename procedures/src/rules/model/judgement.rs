@@ -13,7 +13,7 @@ pub(crate) const NO_LEVEL: &str = "UNKNOWN";
 
 /// The result of evaluating an event. Strings borrow from the policy where possible.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Judgement<'a> {
+pub struct Evaluation<'a> {
     pub outcome: Outcome,
     pub action: Cow<'a, str>,
     /// From 0 to 100, or [`NO_SCORE`]; `None`: the policy has no score.

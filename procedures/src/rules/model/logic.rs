@@ -1,7 +1,7 @@
 //! The rules of a policy and the meaning of their actions.
 
 use super::{
-    rule::{Consequence, Precedence, Rule},
+    rule::{SideEffect, Precedence, Rule},
     scoring::Scoring,
 };
 use crate::{
@@ -26,7 +26,7 @@ pub struct RuleLogic {
     /// The names and source texts of `[let]` definitions and models.
     pub(crate) lets: Vec<(String, String)>,
     /// The side effects when no rule matches.
-    pub(crate) otherwise_consequences: Vec<Consequence>,
+    pub(crate) otherwise_consequences: Vec<SideEffect>,
 }
 
 impl RuleLogic {
@@ -36,14 +36,14 @@ impl RuleLogic {
     }
 
     /// Returns all possible side effects.
-    pub(crate) fn consequences(&self) -> impl Iterator<Item = &Consequence> {
+    pub(crate) fn consequences(&self) -> impl Iterator<Item = &SideEffect> {
         self.rules.iter().flat_map(|rule| &rule.consequences).chain(&self.otherwise_consequences)
     }
 
     /// Returns whether any rule reads or writes a ledger of the entity.
     pub(crate) fn uses_ledgers_of(&self, entity: usize) -> bool {
         self.consequences()
-            .any(|it| matches!(it, Consequence::Give { entity: holder, .. } if *holder == entity))
+            .any(|it| matches!(it, SideEffect::Give { entity: holder, .. } if *holder == entity))
             || self.reads_ledgers_of(entity)
     }
 
@@ -52,7 +52,7 @@ impl RuleLogic {
     }
 
     pub(crate) fn gives_rewards(&self) -> bool {
-        self.consequences().any(Consequence::is_reward)
+        self.consequences().any(SideEffect::is_reward)
     }
 
     /// Returns whether a rule may be suppressed or demoted. Muting must not make a decision stricter or
@@ -61,7 +61,7 @@ impl RuleLogic {
         let accepts = rule.action.as_ref().is_some_and(|action| self.outcome(action) == Outcome::Accept);
         let only_rewards = !self.is_against(rule)
             && !rule.consequences.is_empty()
-            && rule.consequences.iter().all(Consequence::is_reward);
+            && rule.consequences.iter().all(SideEffect::is_reward);
         rule.precedence == Precedence::Plain && rule.points >= 0 && !accepts && !only_rewards
     }
 

@@ -7,11 +7,11 @@ use tollgate_schema::catalog::TableId;
 #[derive(Debug)]
 pub struct Outputs {
     /// The response fields, in order.
-    pub answer: Vec<(String, Told)>,
+    pub answer: Vec<(String, OutputField)>,
     /// The stream that receives a row for each decision, and the sources of its columns.
-    pub(crate) publish: Option<(TableId, Vec<Fill>)>,
+    pub(crate) publish: Option<(TableId, Vec<ColumnSource>)>,
     /// The stream that receives alerts, and the sources of its columns.
-    pub(crate) alerts: Option<(TableId, Vec<Fill>)>,
+    pub(crate) alerts: Option<(TableId, Vec<ColumnSource>)>,
     /// Whether to alert when a late event would have changed an earlier decision.
     pub(crate) alerts_if_late: bool,
     /// The daily review capacity, or `None` if the policy has no review queue.
@@ -22,9 +22,9 @@ pub struct Outputs {
 
 impl Outputs {
     /// Returns the result columns of the procedure, which exclude fields that the front end computes.
-    pub(crate) fn answer_columns(&self) -> impl Iterator<Item = (&str, Told)> {
+    pub(crate) fn answer_columns(&self) -> impl Iterator<Item = (&str, OutputField)> {
         let members = self.answer.iter().map(|(name, told)| (name.as_str(), *told));
-        members.filter(|(_, told)| *told != Told::ReplyMillis)
+        members.filter(|(_, told)| *told != OutputField::ReplyMillis)
     }
 
     /// Returns whether `columns` are the result columns of this version of the policy.
@@ -39,17 +39,17 @@ impl Outputs {
 
 /// The source of a column's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fill {
+pub(crate) enum ColumnSource {
     /// One of the event's values.
     Value(usize),
-    Told(Told),
+    Told(OutputField),
     /// The column's DEFAULT.
     Default,
 }
 
 /// An output field of a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum OutputField {
     /// One of the event's values.
     Value(usize),
     Id,
@@ -72,26 +72,26 @@ pub enum Told {
     ReplyMillis,
 }
 
-impl Told {
-    pub(crate) const NAMES: [(&str, Told); 13] = [
-        ("decision.id", Told::Id),
-        ("decision.at", Told::At),
-        ("decision.score", Told::Score),
-        ("decision.level", Told::Level),
-        ("decision.action", Told::Action),
-        ("decision.severity", Told::Severity),
-        ("decision.reasons", Told::Reasons),
-        ("decision.advice", Told::Advice),
-        ("decision.customer", Told::Customer),
-        ("decision.rules", Told::Rules),
-        ("decision.coverage", Told::Coverage),
-        ("decision.ruleset", Told::Ruleset),
-        ("reply.ms", Told::ReplyMillis),
+impl OutputField {
+    pub(crate) const NAMES: [(&str, OutputField); 13] = [
+        ("decision.id", OutputField::Id),
+        ("decision.at", OutputField::At),
+        ("decision.score", OutputField::Score),
+        ("decision.level", OutputField::Level),
+        ("decision.action", OutputField::Action),
+        ("decision.severity", OutputField::Severity),
+        ("decision.reasons", OutputField::Reasons),
+        ("decision.advice", OutputField::Advice),
+        ("decision.customer", OutputField::Customer),
+        ("decision.rules", OutputField::Rules),
+        ("decision.coverage", OutputField::Coverage),
+        ("decision.ruleset", OutputField::Ruleset),
+        ("reply.ms", OutputField::ReplyMillis),
     ];
 
     /// Returns whether the field is a list of strings.
     pub fn is_list(self) -> bool {
-        matches!(self, Told::Reasons | Told::Advice | Told::Rules)
+        matches!(self, OutputField::Reasons | OutputField::Advice | OutputField::Rules)
     }
 }
 

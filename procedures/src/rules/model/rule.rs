@@ -23,7 +23,7 @@ pub struct Rule {
     /// The first-hit decision table that it belongs to.
     pub(crate) first_of: Option<usize>,
     pub(crate) precedence: Precedence,
-    pub(crate) consequences: Vec<Consequence>,
+    pub(crate) consequences: Vec<SideEffect>,
     pub(crate) guard: Option<Guard>,
 }
 
@@ -82,30 +82,30 @@ pub(crate) fn is_before(one: &Rule, other: &Rule) -> bool {
 /// A side effect of a rule. Indexes refer to the policy's entities and lists, the entity's ledgers, and the
 /// event's values.
 #[derive(Debug)]
-pub(crate) enum Consequence {
+pub(crate) enum SideEffect {
     Give { entity: usize, ledger: usize, points: i64, counterpart: Option<usize>, kind: LedgerKind },
     List { list: usize, value: usize, lasts_us: i64 },
     Set { entity: usize, column: usize, name: String, value: Value },
 }
 
-impl Consequence {
+impl SideEffect {
     pub(crate) fn is_reward(&self) -> bool {
-        matches!(self, Consequence::Give { kind: LedgerKind::Reward, .. })
+        matches!(self, SideEffect::Give { kind: LedgerKind::Reward, .. })
     }
 
     /// Returns whether it writes only to the event's partition.
     pub(crate) fn is_local(&self, entities: &[EntityPath]) -> bool {
         match self {
-            Consequence::Give { entity, .. } | Consequence::Set { entity, .. } => entities[*entity].is_home,
-            Consequence::List { .. } => false,
+            SideEffect::Give { entity, .. } | SideEffect::Set { entity, .. } => entities[*entity].is_home,
+            SideEffect::List { .. } => false,
         }
     }
 
     /// Returns the index of the event value that identifies its target.
     pub(crate) fn key(&self, entities: &[EntityPath]) -> usize {
         match self {
-            Consequence::Give { entity, .. } | Consequence::Set { entity, .. } => entities[*entity].value,
-            Consequence::List { value, .. } => *value,
+            SideEffect::Give { entity, .. } | SideEffect::Set { entity, .. } => entities[*entity].value,
+            SideEffect::List { value, .. } => *value,
         }
     }
 }

@@ -4,7 +4,7 @@ use super::{matching::Matching, text::is_token};
 use crate::{abort::Abort, builtin, rules::language::Program, transaction::Tx};
 use std::sync::Arc;
 use tollgate_schema::{
-    catalog::{Catalog, Organisation, TableDef, TableId, TableKind},
+    catalog::{Catalog, TableOrganization, TableDef, TableId, TableKind},
     row::Slot,
     store::Store,
     types::Type,
@@ -19,7 +19,7 @@ pub struct DataSources {
     /// The lists that rules look up, in program order.
     pub lists: Vec<ListUse>,
     pub(crate) lists_table: Option<ListsTable>,
-    pub(crate) own_tables: OwnTables,
+    pub(crate) own_tables: SystemTables,
     /// The name of the ledger that stores suppressions.
     pub(crate) suppressions: String,
 }
@@ -89,7 +89,7 @@ impl HistoryPath {
     /// Returns the access path by key and time, or `None` if only a full scan would work.
     pub(crate) fn find(table: &TableDef, id: TableId, key: usize, time: usize) -> Option<HistoryPath> {
         let Slot::Fixed { offset } = table.layout.slots[time] else { return None };
-        let index = match table.kind == TableKind::Table(Organisation::History { key, time }) {
+        let index = match table.kind == TableKind::Table(TableOrganization::History { key, time }) {
             true => None,
             false => Some(table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?),
         };
@@ -155,11 +155,11 @@ pub(crate) struct Ledger {
 
 /// The IDs of the system tables in a catalog.
 #[derive(Clone, Debug)]
-pub(crate) struct OwnTables(Arc<[TableId]>);
+pub(crate) struct SystemTables(Arc<[TableId]>);
 
-impl OwnTables {
-    pub(crate) fn new(catalog: &Catalog) -> OwnTables {
-        OwnTables(builtin::numbers_in(catalog).into())
+impl SystemTables {
+    pub(crate) fn new(catalog: &Catalog) -> SystemTables {
+        SystemTables(builtin::numbers_in(catalog).into())
     }
 
     /// Maps the `ID` of a generated row type to the table's ID in the catalog.

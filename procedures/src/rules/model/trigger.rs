@@ -18,13 +18,13 @@ pub struct Trigger {
     pub is_local: bool,
     /// Set if the policy runs periodically for each entity instead of on events.
     pub schedule: Option<Schedule>,
-    pub http: Option<HttpDoor>,
-    pub kafka: Option<KafkaDoor>,
+    pub http: Option<HttpEndpoint>,
+    pub kafka: Option<KafkaEndpoint>,
 }
 
 /// The HTTP endpoint of a policy.
 #[derive(Debug, Default)]
-pub struct HttpDoor {
+pub struct HttpEndpoint {
     pub path: String,
     pub format: Format,
     /// The response code of each action in that format.
@@ -35,7 +35,7 @@ pub struct HttpDoor {
 
 /// A topic whose records are events.
 #[derive(Debug)]
-pub struct KafkaDoor {
+pub struct KafkaEndpoint {
     pub topic: String,
     /// `None`: as the topic's own properties say.
     pub on_error: Option<OnError>,

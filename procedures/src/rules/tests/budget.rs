@@ -5,7 +5,7 @@ use super::{
     surprises::{explained, running},
     *,
 };
-use crate::rules::analysis::{Past, backtest::Backtest};
+use crate::rules::analysis::{HistorySnapshot, backtest::Backtest};
 
 /// Returns a pack with one rule and two definitions: `n13` has 16,383 nodes, and `wide` repeats each "k" of
 /// `kind` 262,144 times.
@@ -93,6 +93,6 @@ fn a_backtest_of_expensive_rules_fails() {
         reinstates: false,
         period: i64::MIN..i64::MAX,
     };
-    let error = backtest.run(&Past::new(&views), &mut Nobody).unwrap_err().to_string();
+    let error = backtest.run(&HistorySnapshot::new(&views), &mut Nobody).unwrap_err().to_string();
     assert!(error.contains("exceeded its budget"), "{error}");
 }

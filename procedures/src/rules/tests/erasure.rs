@@ -2,7 +2,7 @@
 
 use super::noon::{Nobody, World, wallet_with};
 use crate::rules::{
-    analysis::{Past, erasure},
+    analysis::{HistorySnapshot, erasure},
     model,
 };
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ impl World {
     /// The tables in which something was found.
     fn erase(&mut self, pack: &PackDef, whom: (&str, &str)) -> Vec<String> {
         let (views, policies) = (self.0.freeze(), self.0.registry().policies());
-        let found = erasure::search(&Past::new(&views), policies, pack, whom, &mut Nobody).unwrap();
+        let found = erasure::search(&HistorySnapshot::new(&views), policies, pack, whom, &mut Nobody).unwrap();
         self.0.call_own(&erasure::Erase { fingerprint: found.fingerprint, traces: found.rows }).unwrap();
         found.in_tables.into_keys().collect()
     }

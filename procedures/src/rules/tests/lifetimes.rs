@@ -45,7 +45,7 @@ fn expired_after(database: &mut Database, time_us: i64) -> Vec<bool> {
     let store = tx.store();
     let of_table = |name: &str| {
         let table = store.catalog().find(name).expect("it is the server's own");
-        let lifetimes = Lifetimes::of(table, store, registry.policies(), registry.catalog())
+        let lifetimes = DecisionRetention::of(table, store, registry.policies(), registry.catalog())
             .expect("it is about decisions");
         store.scan(table).map(move |row| lifetimes.has_expired(row.row(), cutoff_us))
     };

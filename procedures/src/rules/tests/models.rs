@@ -79,7 +79,7 @@ fn explanations(database: &Database, pack: &PackDef) -> Vec<Json> {
     let rows = database.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let mut decisions: Vec<_> = rows.iter().map(|bytes| StoredDecision::read(bytes).unwrap()).collect();
     decisions.sort_by_key(|decision| decision.decided_us);
-    let pack = rules::FormerPack::compile(&KeptRuleset { at_us: 0, ddl }, &decisions[0].pack).unwrap();
+    let pack = rules::HistoricalPack::compile(&KeptRuleset { at_us: 0, ddl }, &decisions[0].pack).unwrap();
     let policy = &pack.into_policy_of(&decisions[0], &database.catalog()).unwrap().into();
     decisions.iter().map(|decision| explanation::explain(&[0; 16], decision, policy).into()).collect()
 }

@@ -7,9 +7,9 @@ use crate::{
     registry::check_pack,
     rules::{
         self, PolicyName,
-        analysis::{Past, Progress, backtest::Backtest, report},
+        analysis::{HistorySnapshot, Progress, backtest::Backtest, report},
         change_warnings,
-        guards::{self, Watch},
+        guards::{self, GuardMonitor},
         labels::{EventLabel, Label},
         ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
         links::LinksFind,
@@ -171,12 +171,12 @@ impl World {
         let (in_force, candidate) = (self.0.registry().policies(), change.as_ref().map(SchemaChange::after));
         let backtest =
             Backtest { pack: "wallet", in_force, candidate, reinstates: false, period: since_us..i64::MAX };
-        backtest.run(&Past::new(&self.0.freeze()), &mut Nobody).unwrap()["policies"][0].take()
+        backtest.run(&HistorySnapshot::new(&self.0.freeze()), &mut Nobody).unwrap()["policies"][0].take()
     }
 
     pub(super) fn report(&self) -> Json {
         let (views, policies) = (self.0.freeze(), self.0.registry().policies());
-        report::run(&Past::new(&views), policies, "wallet", &(0..i64::MAX), &mut Nobody).unwrap()["policies"]
+        report::run(&HistorySnapshot::new(&views), policies, "wallet", &(0..i64::MAX), &mut Nobody).unwrap()["policies"]
             [0]
         .take()
     }
@@ -392,7 +392,7 @@ fn a_few_customers_can_not_have_a_rule_demoted() {
     let guards = [("spends".to_string(), [("over_limit".to_string(), guard)].into())].into();
     let mut world = World::new(&guards::with(wallet_with(&[]), &guards));
     let policy = world.0.registry().policies().iter().find(|policy| policy.id.name == "spends");
-    let mut watch = Watch::new(policy.unwrap().clone());
+    let mut watch = GuardMonitor::new(policy.unwrap().clone());
     let mut demoted_after = |customers: u32| {
         for number in 0..200 {
             world.spend(&format!("w{}", number % customers), &format!("{customers} {number}"), 90_000, "d");
@@ -409,7 +409,7 @@ fn no_shadow_makes_a_guard_begin_again() {
         guards::with(wallet_with(&[]), &[("spends".into(), [("over_limit".into(), guard)].into())].into());
     let mut world = World::new(&pack);
     let policy = |world: &World| world.0.registry().policies().get("wallet", "spends").unwrap().clone();
-    let mut watch = Watch::new(policy(&world));
+    let mut watch = GuardMonitor::new(policy(&world));
     let is_demoted = |round: u32| {
         (0..10).for_each(|number| {
             drop(world.spend(&format!("w{round}{number}"), &format!("{round}{number}"), 90_000, "d"))

@@ -3,7 +3,7 @@
 use crate::{
     Registry,
     builtin::SESSIONS,
-    rights::{CALL_CACHE_SLOTS, Grant, Rights},
+    rights::{CALL_CACHE_SLOTS, Grant, Privileges},
     transit,
 };
 use expect_test::{Expect, expect};
@@ -105,7 +105,7 @@ fn what_was_allowed_allows_no_other_procedure_and_ends_with_its_allow() {
     declared.unwrap().allow = vec!["gates".to_string()];
     let with_allow = first.over(Arc::new(catalog));
     let without = with_allow.over(first.catalog().clone());
-    let rights = Rights::new(vec!["gates".to_string()], [Grant::Call("validateentry".to_string())]);
+    let rights = Privileges::new(vec!["gates".to_string()], [Grant::Call("validateentry".to_string())]);
     let both = ["ValidateEntry", "ProcessExit"];
     for (registry, expected) in [(&with_allow, &both[..]), (&with_allow, &both), (&without, &both[..1])] {
         assert!(registry.procedures().len() > CALL_CACHE_SLOTS, "some share a place");

@@ -5,8 +5,8 @@ use crate::{
     Registry,
     rules::{
         Policy, compile,
-        facts::{StoredFacts, Stores},
-        language::Facts,
+        facts::{StoreInputs, Stores},
+        language::RuleInputs,
     },
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -86,11 +86,11 @@ fn time_of(row: RowRef<'_>) -> i64 {
 /// Walks plain lists and counts the walks. With `stored` it has the store's totals, too.
 struct ListFacts<'a> {
     rows: &'a [Vec<RowRef<'a>>; 2],
-    stored: Option<&'a StoredFacts<'a>>,
+    stored: Option<&'a StoreInputs<'a>>,
     walks: Cell<usize>,
 }
 
-impl Facts for ListFacts<'_> {
+impl RuleInputs for ListFacts<'_> {
     fn is_known(&self, _: usize) -> bool {
         true
     }
@@ -238,7 +238,7 @@ impl Model {
         });
         let all = stores.each_ref();
         let stored =
-            StoredFacts::new(&policy.sources, Stores::unwatched(all[partition_of(event)], &all, 0), event);
+            StoreInputs::new(&policy.sources, Stores::unwatched(all[partition_of(event)], &all, 0), event);
         let [list, totals] =
             [None, Some(&stored)].map(|stored| ListFacts { rows: &rows, stored, walks: Cell::new(0) });
         let expected = policy.logic.program.observe(event, at_us, &list);

@@ -15,12 +15,12 @@ use crate::{
 };
 
 /// What an operand has to be: in words, and which types that are.
-pub(super) type Wanted = (&'static str, fn(Type) -> bool);
+pub(super) type ExpectedType = (&'static str, fn(Type) -> bool);
 
-pub(super) const NUMBER: Wanted = ("a number", is_number);
-pub(super) const TIME: Wanted = ("TIMESTAMP", |found| matches!(found, Type::Timestamp));
-const TEXT: Wanted = ("VARCHAR", |found| matches!(found, Type::Varchar { .. }));
-const INTEGER: Wanted = ("an integer", Type::is_integer);
+pub(super) const NUMBER: ExpectedType = ("a number", is_number);
+pub(super) const TIME: ExpectedType = ("TIMESTAMP", |found| matches!(found, Type::Timestamp));
+const TEXT: ExpectedType = ("VARCHAR", |found| matches!(found, Type::Varchar { .. }));
+const INTEGER: ExpectedType = ("an integer", Type::is_integer);
 
 /// The table or stream that a view is over, and the name it goes by.
 #[derive(Clone, Copy)]
@@ -115,7 +115,7 @@ impl Source<'_> {
         self.operand(expr, NUMBER)
     }
 
-    pub(super) fn operand(&self, expr: &Expr, (wanted, fits): Wanted) -> Result<Typed, DdlError> {
+    pub(super) fn operand(&self, expr: &Expr, (wanted, fits): ExpectedType) -> Result<Typed, DdlError> {
         let typed = self.value(expr)?;
         match typed.value_type {
             Some(found) if !fits(found) => {
@@ -164,7 +164,7 @@ impl Source<'_> {
         &self,
         function: Function,
         arguments: &[Expr],
-        wanted: [Wanted; 2],
+        wanted: [ExpectedType; 2],
         at: Position,
     ) -> Result<Typed, DdlError> {
         let values =

@@ -8,7 +8,7 @@ use super::{
     Builder, columns, find_column, find_columns,
 };
 use crate::{
-    catalog::{KeyDef, Organisation, TableDef, TableKind, Ttl},
+    catalog::{KeyDef, TableOrganization, TableDef, TableKind, Ttl},
     row::{HISTORY_ROW_BYTES_MAX, Layout},
     types::Type,
 };
@@ -22,7 +22,7 @@ impl Builder {
             name: create.name.text.clone(),
             layout: Layout::of_columns(&columns),
             columns,
-            kind: TableKind::Table(Organisation::Heap),
+            kind: TableKind::Table(TableOrganization::Heap),
             partition_column: None,
             primary_key: None,
             uniques: Vec::new(),
@@ -160,13 +160,13 @@ fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
 }
 
 /// How the rows of a table are kept, by its keys and indexes.
-pub(super) fn organisation(table: &TableDef) -> Organisation {
+pub(super) fn organisation(table: &TableDef) -> TableOrganization {
     if table.primary_key.is_some() {
-        return Organisation::Keyed;
+        return TableOrganization::Keyed;
     }
     let Some(key) = table.partition_column.filter(|_| table.layout.stored_width() <= HISTORY_ROW_BYTES_MAX)
     else {
-        return Organisation::Heap;
+        return TableOrganization::Heap;
     };
     let mut times = table.indexes.iter().filter_map(|index| match index.columns[..] {
         [first, second, ..] if first == key && table.columns[second].column_type == Type::Timestamp => {
@@ -174,5 +174,5 @@ pub(super) fn organisation(table: &TableDef) -> Organisation {
         }
         _ => None,
     });
-    times.next().map_or(Organisation::Heap, |time| Organisation::History { key, time })
+    times.next().map_or(TableOrganization::Heap, |time| TableOrganization::History { key, time })
 }

@@ -8,7 +8,7 @@ use super::{
     },
     Builder,
     columns::{self, COLUMNS_MAX},
-    expression::{NUMBER, Source, TIME, Typed, Wanted},
+    expression::{NUMBER, Source, TIME, Typed, ExpectedType},
 };
 use crate::{
     catalog::{
@@ -181,7 +181,7 @@ impl<'a> Scope<'a> {
     }
 
     /// The column of the source that the expression is, or the one that is computed by it.
-    fn column_of(&mut self, expr: &Expr, wanted: Option<Wanted>) -> Result<usize, DdlError> {
+    fn column_of(&mut self, expr: &Expr, wanted: Option<ExpectedType>) -> Result<usize, DdlError> {
         let typed = match wanted {
             Some(wanted) => self.source.operand(expr, wanted)?,
             None => self.source.value(expr)?,

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 
 use super::super::{
     DdlError, Position,
-    script::PassedOver,
+    script::SkippedStatements,
     statement::{DropKind, Name, Statement, TableChange},
     tokens::{Tokens, is_word, words_of},
 };
@@ -32,8 +32,8 @@ const GEOGRAPHY: [&str; 17] = [
 
 /// What a text has declared so far that is not there.
 #[derive(Default)]
-pub(super) struct Foreign {
-    pub(super) passed: PassedOver,
+pub(super) struct UnsupportedObjects {
+    pub(super) passed: SkippedStatements,
     functions: Vec<String>,
     /// Procedures, views, indexes and tasks, in upper case.
     others: Vec<String>,
@@ -41,7 +41,7 @@ pub(super) struct Foreign {
     migrating: Vec<String>,
 }
 
-impl Foreign {
+impl UnsupportedObjects {
     /// Steps over the next statement if its first words say that it can't be had.
     pub(super) fn skip_statement(&mut self, tokens: &mut Tokens<'_>) -> Result<bool, DdlError> {
         let (at, start) = (tokens.at(), tokens.mark());

@@ -16,7 +16,7 @@ mod view;
 
 use sqlparser::tokenizer::Token;
 
-use foreign::Foreign;
+use foreign::UnsupportedObjects;
 
 use super::{
     DdlError, DdlWarning,
@@ -32,7 +32,7 @@ pub(super) fn statements(text: &str) -> Result<Vec<Statement>, DdlError> {
 /// All statements of a text as people have it: what can't be had is passed over, with a warning.
 /// `is_script`: so are commands and other SQL than DDL.
 pub(super) fn script(text: &str, is_script: bool) -> Result<(Vec<Statement>, Vec<DdlWarning>), DdlError> {
-    let mut foreign = Foreign::default();
+    let mut foreign = UnsupportedObjects::default();
     if !is_script {
         check_length(text)?;
     }
@@ -46,7 +46,7 @@ pub(super) fn script(text: &str, is_script: bool) -> Result<(Vec<Statement>, Vec
     Ok((statements, warnings))
 }
 
-fn read(tokens: &mut Tokens<'_>, mut foreign: Option<&mut Foreign>) -> Result<Vec<Statement>, DdlError> {
+fn read(tokens: &mut Tokens<'_>, mut foreign: Option<&mut UnsupportedObjects>) -> Result<Vec<Statement>, DdlError> {
     let mut statements = Vec::new();
     loop {
         while tokens.accept(&Token::SemiColon) {}

@@ -20,7 +20,7 @@ const ROWS: [&str; 7] = ["INSERT", "UPSERT", "UPDATE", "DELETE", "TRUNCATE", "EX
 
 /// What was passed over, each kind of it once.
 #[derive(Debug, Default)]
-pub(super) struct PassedOver(Vec<Kind>);
+pub(super) struct SkippedStatements(Vec<Kind>);
 
 #[derive(Debug)]
 struct Kind {
@@ -53,7 +53,7 @@ fn is_groovy(piece: &Piece<'_>) -> bool {
     piece.kind == PieceKind::Ddl && last.flatten().is_some_and(|word| word.eq_ignore_ascii_case("GROOVY"))
 }
 
-impl PassedOver {
+impl SkippedStatements {
     pub(super) fn add(&mut self, subject: &str, effect: &'static str, at: Position) {
         match self.0.last_mut().filter(|kind| kind.subject == subject && kind.effect == effect) {
             Some(kind) => (kind.last, kind.count) = (at, kind.count + 1),

@@ -38,8 +38,8 @@ fn metro() {
     let names: Vec<&str> = catalog.tables.iter().map(|table| table.name.as_str()).collect();
     expect![[r#"["STATIONS", "TRAINS", "TRAIN_EVENTS", "CARDS", "CARD_EVENTS", "CARD_HISTORY_SECOND", "CARD_ALERT_EXPORT", "CARD_EXPORT_STATS", "FRAUD", "TRIPS"]"#]].assert_eq(&format!("{names:?}"));
     let kind = |name: &str| catalog.table(catalog.find(name).unwrap()).kind.clone();
-    assert_eq!(kind("cards"), TableKind::Table(Organisation::Keyed));
-    assert_eq!(kind("card_events"), TableKind::Table(Organisation::History { key: 0, time: 1 }));
+    assert_eq!(kind("cards"), TableKind::Table(TableOrganization::Keyed));
+    assert_eq!(kind("card_events"), TableKind::Table(TableOrganization::History { key: 0, time: 1 }));
     assert_eq!(kind("fraud"), TableKind::Stream { key: vec![0], topic: Some("FRAUD".to_owned()) });
     let events = catalog.table(catalog.find("card_events").unwrap());
     assert_eq!((events.layout.fixed_width, events.layout.tail_columns), (24, 0));

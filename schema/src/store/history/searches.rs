@@ -14,22 +14,22 @@ use crate::store::{
 };
 
 /// Something for each search.
-type Each<T> = ArrayVec<T, BATCH_KEYS>;
+type PerSearch<T> = ArrayVec<T, BATCH_KEYS>;
 
 impl HistoryRows {
     /// [`HistoryRows::up_to`] for up to [`BATCH_KEYS`] keys and times.
-    pub(crate) fn up_to_each(&self, wanted: &[(Probe<'_>, i64)]) -> Each<History<'_>> {
+    pub(crate) fn up_to_each(&self, wanted: &[(Probe<'_>, i64)]) -> PerSearch<History<'_>> {
         let (pages, width) = (&self.chunks.pages, self.chunks.pages.row_width());
         wanted.iter().for_each(|(probe, _)| prefetch_entry(&self.heads, probe.tag));
         // To compare keys would wait for the chunk.
         let heads = wanted.iter().filter_map(|(probe, _)| self.heads.find(probe.tag, |_| true));
         heads.for_each(|head| pages.prefetch_oldest(head));
-        let mut chunks: Each<_> = wanted.iter().map(|(probe, _)| self.head(*probe)).collect();
-        let times_us: Each<_> = wanted.iter().map(|(_, time_us)| *time_us).collect();
+        let mut chunks: PerSearch<_> = wanted.iter().map(|(probe, _)| self.head(*probe)).collect();
+        let times_us: PerSearch<_> = wanted.iter().map(|(_, time_us)| *time_us).collect();
         self.take_shortcuts(&mut chunks, &times_us);
         self.go_back(&mut chunks, &times_us);
 
-        let mut found: Each<_> = chunks.iter().map(|chunk| History::new(pages, *chunk, self.time)).collect();
+        let mut found: PerSearch<_> = chunks.iter().map(|chunk| History::new(pages, *chunk, self.time)).collect();
         let counts =
             partition_points(found.iter().map(|history| history.rows.len() / width), |search, row| {
                 self.time.of(&found[search].rows[row * width..]) <= times_us[search]
@@ -46,7 +46,7 @@ impl HistoryRows {
     fn take_shortcuts(&self, chunks: &mut [ChunkId], times_us: &[i64]) {
         let directory =
             |(search, head): (usize, &ChunkId)| Some((search, self.directory_for(*head, times_us[search])?));
-        let directories: Each<_> = chunks.iter().enumerate().filter_map(directory).collect();
+        let directories: PerSearch<_> = chunks.iter().enumerate().filter_map(directory).collect();
         let counts = partition_points(directories.iter().map(|(_, listed)| listed.len()), |number, place| {
             let (search, listed) = directories[number];
             self.oldest_time(listed[place]) <= times_us[search]
@@ -59,7 +59,7 @@ impl HistoryRows {
     /// Goes from each chunk to the last one that begins no later than its time, or else to the key's first.
     fn go_back(&self, chunks: &mut [ChunkId], times_us: &[i64]) {
         let pages = &self.chunks.pages;
-        let mut open: Each<_> =
+        let mut open: PerSearch<_> =
             chunks.iter_mut().zip(times_us).filter(|(chunk, _)| **chunk != NO_CHUNK).collect();
         while !open.is_empty() {
             open.retain(|(chunk, time_us)| {
@@ -85,8 +85,8 @@ impl HistoryRows {
 fn partition_points(
     lens: impl Iterator<Item = usize>,
     is_before: impl Fn(usize, usize) -> bool,
-) -> Each<usize> {
-    let mut ranges: Each<_> = lens.map(|len| (0, len)).collect();
+) -> PerSearch<usize> {
+    let mut ranges: PerSearch<_> = lens.map(|len| (0, len)).collect();
     // Each round halves what is left, so that the number of rounds does not depend on the answers either.
     while ranges.iter().any(|(_, len)| *len > 0) {
         for (search, (first, len)) in ranges.iter_mut().enumerate().filter(|(_, (_, len))| *len > 0) {

@@ -89,7 +89,7 @@ impl Pair<'_> {
     fn run_ours(&mut self, text: &str, has_indexes: bool) -> Result<Vec<Vec<Datum>>, SqlError> {
         let (script, catalog) =
             (Script::parse(text, &Default::default())?.expect("it is no DDL"), self.ours.catalog.clone());
-        let setting = Setting { has_indexes, values: Some(&[]), ..Setting::new(&catalog) };
+        let setting = PlanContext { has_indexes, values: Some(&[]), ..PlanContext::new(&catalog) };
         match plan(&script, &setting)?.statements.remove(0) {
             Statement::Query(query) => Ok(self.ours.ask(&query, !has_indexes)?.rows),
             Statement::Write(write) => Ok(vec![vec![Datum::Integer(self.ours.write(write)? as i64)]]),

@@ -15,13 +15,13 @@ use crate::{
     config::Listen,
     os::{
         clock,
-        stop::{self, Stop},
+        stop::{self, StopSignal},
     },
     peers::report::ClusterReport,
     tools::{
-        audit::{Audit, Experience, Findings},
+        audit::{Audit, ClientStats, AuditResults},
         client::ServerAddress,
-        simulate::drive::{self, Drive, Rate},
+        simulate::drive::{self, DriverContext, Rate},
     },
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -76,7 +76,7 @@ struct DemoCluster {
 impl ClusterDemo {
     pub(super) fn run(self) -> Result<ExitCode> {
         let Rate::PerSecond(rate) = self.rate else { bail!("with --nodes, --rate is a number") };
-        let stop = Stop::on_signals()?;
+        let stop = StopSignal::on_signals()?;
         let (listen, replaced) = self.ports.choose(Listen::default())?;
         replaced.iter().for_each(|line| eprintln!("{line}"));
         let folder = PathBuf::from(format!(
@@ -89,7 +89,7 @@ impl ClusterDemo {
         let cluster =
             DemoCluster { nodes: nodes::start(&folder, self.nodes, &listen)?, fault: None, faults: 0 };
         let (findings, faults) = self.tap(cluster, rate, &stop)?;
-        let Findings { seen, found, twice, .. } = findings;
+        let AuditResults { seen, found, twice, .. } = findings;
         if self.json {
             let mut line = serde_json::to_value(findings)?;
             line["faults"] = faults.into();
@@ -112,17 +112,17 @@ impl ClusterDemo {
     }
 
     /// What was found, and how many faults there were. The nodes end with it.
-    fn tap(&self, mut cluster: DemoCluster, rate: f64, stop: &Arc<Stop>) -> Result<(Findings, usize)> {
+    fn tap(&self, mut cluster: DemoCluster, rate: f64, stop: &Arc<StopSignal>) -> Result<(AuditResults, usize)> {
         cluster.wait_until_whole()?;
         let ports: Vec<ServerAddress> =
             cluster.nodes.iter().map(|node| node.config.listen.volt.into()).collect();
         drive::line::create(&ports[0]).context("stations and trains")?;
         let created = create_cards(
-            &Drive { server: ports[0].clone(), stop: stop.clone(), end: None, window: 10_000 },
+            &DriverContext { server: ports[0].clone(), stop: stop.clone(), end: None, window: 10_000 },
             self.cards,
         );
         if stop.is_stopped() {
-            return Ok((Findings::default(), 0));
+            return Ok((AuditResults::default(), 0));
         }
         created?;
         let mut audit = Audit::start(&ports, rate, self.cards);
@@ -133,7 +133,7 @@ impl ClusterDemo {
         Ok((audit.verify(&ports[0])?, cluster.faults))
     }
 
-    fn watch(&self, cluster: &mut DemoCluster, audit: &Audit, stop: &Stop) -> Result<()> {
+    fn watch(&self, cluster: &mut DemoCluster, audit: &Audit, stop: &StopSignal) -> Result<()> {
         let (keys, end) = (Keys::start(), self.seconds.end());
         let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{msg}")?);
         let mut wanted = None;
@@ -216,7 +216,7 @@ impl DemoCluster {
     }
 }
 
-fn experience_text(seen: Experience) -> String {
+fn experience_text(seen: ClientStats) -> String {
     let [silence, refused, unknown, late] =
         [seen.longest_silence_ms, seen.refused, seen.unknown, seen.late].map(grouped);
     format!(

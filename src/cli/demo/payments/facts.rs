@@ -2,7 +2,7 @@
 
 use crate::{
     cli::{
-        demo::node_facts::NodeFacts,
+        demo::node_facts::NodeStats,
         demo::report::{failures_text, latency_text, rounded},
         output::{Grid, grouped},
     },
@@ -16,7 +16,7 @@ pub(super) type Decisions = BTreeMap<String, u64>;
 
 /// Read at one moment.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PaymentFacts {
+pub(super) struct PaymentStats {
     pub(super) seconds: f64,
     /// Payments over HTTP.
     pub(super) assessments: AssessmentTally,
@@ -28,10 +28,10 @@ pub(super) struct PaymentFacts {
     pub(super) rulesets: Vec<String>,
     /// Which rules are in force, and since when.
     pub(super) in_force: String,
-    pub(super) node: NodeFacts,
+    pub(super) node: NodeStats,
 }
 
-impl PaymentFacts {
+impl PaymentStats {
     pub(super) fn errors(&self) -> u64 {
         self.assessments.failures.count + self.transactions.failures.count
     }

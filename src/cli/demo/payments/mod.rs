@@ -16,17 +16,17 @@ use crate::{
         serve::{start_logging, with_packs},
     },
     config::{Config, Listen},
-    os::stop::{self, Stop},
+    os::stop::{self, StopSignal},
     packs,
     server::Node,
     tools::{
         client::address::HTTP_PORT,
-        simulate::drive::{self, Drive, Rate},
+        simulate::drive::{self, DriverContext, Rate},
     },
 };
 use anyhow::{Context, Result};
 use clap::Args;
-use facts::PaymentFacts;
+use facts::PaymentStats;
 use run::Run;
 use serde_json::Value as Json;
 use std::{
@@ -85,7 +85,7 @@ const KAFKA_WINDOW: u32 = 10_000;
 impl PaymentsDemo {
     pub(super) fn run(self, registry: Registry) -> Result<ExitCode> {
         start_logging("warn")?;
-        let stop = Stop::on_signals()?;
+        let stop = StopSignal::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
         replaced.iter().for_each(|line| eprintln!("{line}"));
@@ -119,12 +119,12 @@ impl PaymentsDemo {
     }
 
     /// What the run came to, and the error that ended it, if one did.
-    fn simulate(&self, node: &Node, pack: &str, stop: &Arc<Stop>) -> Result<(PaymentFacts, Result<()>)> {
+    fn simulate(&self, node: &Node, pack: &str, stop: &Arc<StopSignal>) -> Result<(PaymentStats, Result<()>)> {
         let server = node.volt_address.into();
         let mut run = Run::new(pack);
         let kafka = node.kafka_address.to_string();
         let reader = TopicReader::start(&kafka, DECISIONS, GROUP, run.decision_counter())?;
-        let drive = Drive { server, stop: stop.clone(), end: self.seconds.end(), window: KAFKA_WINDOW };
+        let drive = DriverContext { server, stop: stop.clone(), end: self.seconds.end(), window: KAFKA_WINDOW };
         let simulators = run.start(&drive, node, self.rate, self.kafka_rate)?;
         let (mut view, mut next) = (View::new(), run.began());
         loop {
@@ -140,7 +140,7 @@ impl PaymentsDemo {
         let seconds = run.began().elapsed().as_secs_f64();
         let failed = simulators.join();
         reader.finish(run.transactions());
-        Ok((PaymentFacts { seconds, ..run.facts(node) }, failed))
+        Ok((PaymentStats { seconds, ..run.facts(node) }, failed))
     }
 }
 

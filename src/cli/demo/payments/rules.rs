@@ -9,18 +9,18 @@ use tollgate_procedures::{
 
 /// Every version of a pack's policies that was seen in force. Each counts for itself, so that nothing is lost
 /// when another takes its place.
-pub(super) struct RulesInForce {
+pub(super) struct ActiveRules {
     pack: String,
     versions: Vec<Arc<Policy>>,
     /// With the moments when they were first seen.
     rulesets: Vec<(Ruleset, Instant)>,
-    /// What each rule had when the run began, in the order of [`RulesInForce::hits`].
+    /// What each rule had when the run began, in the order of [`ActiveRules::hits`].
     earlier_hits: Vec<u64>,
 }
 
-impl RulesInForce {
-    pub(super) fn new(pack: &str) -> RulesInForce {
-        RulesInForce {
+impl ActiveRules {
+    pub(super) fn new(pack: &str) -> ActiveRules {
+        ActiveRules {
             pack: pack.to_string(),
             versions: Vec::new(),
             rulesets: Vec::new(),
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn hits_are_counted_over_deployments() {
         let began = clock::now();
-        let mut rules = RulesInForce::new("shop");
+        let mut rules = ActiveRules::new("shop");
         let hit = |registry: &Registry, rule: u16| {
             let id = registry.find("AssessPayment").expect("the pack has it");
             let policy = registry.get(id).policy.clone().expect("it is a policy's");

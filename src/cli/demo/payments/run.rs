@@ -1,18 +1,18 @@
 //! A run under way: who pays, and what is counted meanwhile.
 
 use super::{
-    facts::{Decisions, PaymentFacts},
-    rules::RulesInForce,
+    facts::{Decisions, PaymentStats},
+    rules::ActiveRules,
 };
 use crate::{
-    cli::demo::{node_facts::NodeFacts, simulators::Simulators},
+    cli::demo::{node_facts::NodeStats, simulators::Simulators},
     os::clock,
     server::Node,
     tools::{
         client::latency::LatencySummary,
         simulate::{
             assessments::AssessmentTally,
-            drive::{self, Drive, Rate},
+            drive::{self, DriverContext, Rate},
             payments::Payments,
             tally::CallTally,
         },
@@ -29,7 +29,7 @@ pub(super) struct Run {
     assessments: Arc<Mutex<AssessmentTally>>,
     transactions: Arc<Mutex<CallTally>>,
     decisions: Arc<Mutex<Decisions>>,
-    rules: RulesInForce,
+    rules: ActiveRules,
 }
 
 impl Run {
@@ -40,7 +40,7 @@ impl Run {
             assessments: Arc::default(),
             transactions: Arc::default(),
             decisions: Arc::default(),
-            rules: RulesInForce::new(pack),
+            rules: ActiveRules::new(pack),
         }
     }
 
@@ -65,7 +65,7 @@ impl Run {
     /// Begins: payments are made over HTTP and over Kafka.
     pub(super) fn start(
         &mut self,
-        drive: &Drive,
+        drive: &DriverContext,
         node: &Node,
         rate: Rate,
         kafka_rate: f64,
@@ -99,10 +99,10 @@ impl Run {
     }
 
     /// What the run has come to by now.
-    pub(super) fn facts(&mut self, node: &Node) -> PaymentFacts {
+    pub(super) fn facts(&mut self, node: &Node) -> PaymentStats {
         let now = clock::now();
         self.rules.look(&node.router().registry(), now);
-        PaymentFacts {
+        PaymentStats {
             seconds: now.duration_since(self.began).as_secs_f64(),
             assessments: self.assessments.lock().clone(),
             transactions: self.transactions.lock().clone(),
@@ -110,7 +110,7 @@ impl Run {
             rule_hits: self.rules.hits(),
             rulesets: self.rules.rulesets(),
             in_force: self.rules.text(now),
-            node: NodeFacts::of(&node.status()),
+            node: NodeStats::of(&node.status()),
         }
     }
 }

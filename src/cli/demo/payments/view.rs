@@ -1,6 +1,6 @@
 //! The live table of payments: drawn in place on a terminal, a line a second elsewhere. To stderr.
 
-use super::facts::PaymentFacts;
+use super::facts::PaymentStats;
 use crate::{
     cli::output::{Grid, grouped},
     tools::client::latency::LatencySummary,
@@ -10,14 +10,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 /// The table of a running demo, and what it showed last.
 pub(super) struct View {
     bar: ProgressBar,
-    last: PaymentFacts,
+    last: PaymentStats,
 }
 
 /// One drawing's numbers.
-struct Drawing<'a> {
-    now: &'a PaymentFacts,
+struct Frame<'a> {
+    now: &'a PaymentStats,
     /// Those of the drawing before.
-    last: &'a PaymentFacts,
+    last: &'a PaymentStats,
     /// Durations between the two.
     interval: LatencySummary,
 }
@@ -28,12 +28,12 @@ impl View {
         bar.set_style(
             ProgressStyle::with_template("{msg}").expect("the template is a constant that indicatif takes"),
         );
-        View { bar, last: PaymentFacts::default() }
+        View { bar, last: PaymentStats::default() }
     }
 
     /// `interval`: durations since the drawing before.
-    pub(super) fn draw(&mut self, now: PaymentFacts, interval: LatencySummary) {
-        let drawing = Drawing { now: &now, last: &self.last, interval };
+    pub(super) fn draw(&mut self, now: PaymentStats, interval: LatencySummary) {
+        let drawing = Frame { now: &now, last: &self.last, interval };
         if self.bar.is_hidden() {
             eprintln!("{}", drawing.line());
         } else {
@@ -48,7 +48,7 @@ impl View {
     }
 }
 
-impl Drawing<'_> {
+impl Frame<'_> {
     /// What is counted, how many a second now, and how many since the start.
     fn rates(&self) -> Vec<(String, f64, f64)> {
         let last = self.last.counts();
@@ -109,26 +109,26 @@ fn rate_text(per_second: f64) -> String {
 mod tests {
     use super::*;
     use crate::{
-        cli::demo::node_facts::NodeFacts,
-        tools::{client::http::HttpAnswer, simulate::assessments::Assessment},
+        cli::demo::node_facts::NodeStats,
+        tools::{client::http::HttpResponse, simulate::assessments::Assessment},
     };
     use expect_test::expect;
     use std::{collections::BTreeMap, time::Duration};
 
-    fn facts(seconds: f64, rejected: u64, approved: u64) -> PaymentFacts {
-        let mut facts = PaymentFacts {
+    fn facts(seconds: f64, rejected: u64, approved: u64) -> PaymentStats {
+        let mut facts = PaymentStats {
             seconds,
             decisions: BTreeMap::from([("PASS".to_string(), 100 * seconds as u64)]),
             rule_hits: vec![("amount_1".to_string(), rejected), ("rooted".to_string(), 0)],
             in_force: "shop 1b47, deployed 1 s ago in place of 22ca".to_string(),
-            node: NodeFacts { log_bytes: 65 << 20, log_segments: 2, ..NodeFacts::default() },
-            ..PaymentFacts::default()
+            node: NodeStats { log_bytes: 65 << 20, log_segments: 2, ..NodeStats::default() },
+            ..PaymentStats::default()
         };
         for (count, score, level, action) in
             [(rejected, 80, "HIGH", "REJECT"), (approved, 0, "MINIMAL", "APPROVE")]
         {
             let body = format!(r#"{{"risk_score":{score},"risk_level":"{level}","decision":"{action}"}}"#);
-            let answer = HttpAnswer { status: 200, body: body.into_bytes() };
+            let answer = HttpResponse { status: 200, body: body.into_bytes() };
             for _ in 0..count {
                 facts.assessments.sent += 1;
                 facts.assessments.add(Assessment::of(&answer), Duration::from_millis(2));
@@ -141,7 +141,7 @@ mod tests {
     fn a_table_for_terminals_and_a_line_for_files() {
         let (last, now) = (facts(9.0, 9, 891), facts(10.0, 39, 961));
         let interval = LatencySummary { p50_ms: 0.5, p99_ms: 1.0, ..LatencySummary::default() };
-        let drawing = Drawing { now: &now, last: &last, interval };
+        let drawing = Frame { now: &now, last: &last, interval };
         expect![[r#"
             a second           now  since the start
             payments           100              100

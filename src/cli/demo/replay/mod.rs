@@ -10,9 +10,9 @@ use crate::{
         options::{self, Server},
         output::{grouped, print_json, print_line},
     },
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
     tools::{
-        replay::{places::Places, survey::Survey, tap::LineError},
+        replay::{places::Locations, survey::Survey, tap::LineError},
         simulate::drive::{Rate, riders::RideTallies},
     },
 };
@@ -31,11 +31,11 @@ use tollgate_schema::value::timestamp::parse_timestamp;
 #[derive(Args)]
 pub(crate) struct Replay {
     #[command(subcommand)]
-    which: Which,
+    which: Command,
 }
 
 #[derive(Subcommand)]
-enum Which {
+enum Command {
     Tfl(Tfl),
 }
 
@@ -76,20 +76,20 @@ Examples:
 
 impl Replay {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let Which::Tfl(tfl) = self.which;
-        let stop = Stop::on_signals()?;
+        let Command::Tfl(tfl) = self.which;
+        let stop = StopSignal::on_signals()?;
         workload::require_metro(&tfl.server.server)?;
         tfl.run(&stop)
     }
 }
 
 impl Tfl {
-    fn run(&self, stop: &Stop) -> Result<ExitCode> {
+    fn run(&self, stop: &StopSignal) -> Result<ExitCode> {
         let start_us = parse_timestamp(&self.date)
             .with_context(|| format!("--date: {:?} is no day such as 2009-11-01", self.date))?;
         let (survey, cut) = survey(&self.file)?;
         let known = self.stations.as_deref().map(file::station_names).transpose()?;
-        let places = Places::new(&survey.stations, &survey.bus_routes, known.as_ref());
+        let places = Locations::new(&survey.stations, &survey.bus_routes, known.as_ref());
         let server = &self.server.server;
         prepare::stations(server, &places)?;
         prepare::cards(server, self.window, &survey, start_us)?;
@@ -103,7 +103,7 @@ impl Tfl {
         let seconds = started.elapsed().as_secs_f64();
         let (entries, exits) = (tallies.entries.lock(), tallies.exits.lock());
         let report = Report { seconds, entries: &entries, exits: &exits, others: Vec::new() };
-        let found = Found { survey: &survey, unknown: &unknown, cut };
+        let found = FileSummary { survey: &survey, unknown: &unknown, cut };
         if self.json {
             let mut line = report.json();
             line.extend(found.json());
@@ -129,7 +129,7 @@ fn survey(path: &Path) -> Result<(Survey, Option<String>)> {
 }
 
 /// What the file was like.
-struct Found<'a> {
+struct FileSummary<'a> {
     survey: &'a Survey,
     unknown: &'a Unknown,
     cut: Option<String>,
@@ -138,7 +138,7 @@ struct Found<'a> {
 /// Unknown names told of.
 const NAMES_SHOWN_MAX: usize = 20;
 
-impl Found<'_> {
+impl FileSummary<'_> {
     fn defects(&self) -> u64 {
         self.survey.defects.values().map(|(count, _)| count).sum()
     }

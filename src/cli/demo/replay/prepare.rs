@@ -4,7 +4,7 @@ use crate::{
     os::clock,
     tools::{
         client::{Pipeline, ServerAddress},
-        replay::{places::Places, survey::Survey, tap::Ticket},
+        replay::{places::Locations, survey::Survey, tap::Ticket},
         simulate::{drive::cards::is_duplicate, tally::CallTally},
     },
 };
@@ -20,7 +20,7 @@ const BALANCE_CENTS: i32 = 10_000;
 const SEASON_US: i64 = 366 * 24 * 3_600 * 1_000_000;
 
 /// Creates stations and bus routes, or puts them right.
-pub(super) fn stations(server: &ServerAddress, places: &Places) -> Result<()> {
+pub(super) fn stations(server: &ServerAddress, places: &Locations) -> Result<()> {
     let (tally, mut pipeline) = open(server, STATION_WINDOW)?;
     for station in places.new_stations() {
         pipeline.call("STATIONS.upsert", (), clock::now(), |params| {

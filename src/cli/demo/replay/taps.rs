@@ -2,12 +2,12 @@
 
 use super::file;
 use crate::{
-    os::{clock, stop::Stop},
+    os::{clock, stop::StopSignal},
     tools::{
         client::{ClientError, Pipeline, Reply, ServerAddress},
         replay::{
-            places::Places,
-            tap::{self, Direction, Place},
+            places::Locations,
+            tap::{self, Direction, Location},
         },
         simulate::drive::{Rate, riders::RideTallies},
     },
@@ -43,7 +43,7 @@ struct Call {
 /// Sends the taps as calls over one connection, each when it is due.
 pub(super) struct Replayer {
     pipeline: Pipeline<Direction>,
-    places: Places,
+    places: Locations,
     unknown: Unknown,
     /// How many times as fast as it happened.
     speed: Option<f64>,
@@ -67,7 +67,7 @@ impl Replayer {
         window: u32,
         speed: Rate,
         start_ms: i64,
-        places: Places,
+        places: Locations,
         tallies: RideTallies,
     ) -> Result<Replayer, ClientError> {
         let on_reply = move |direction, reply: Reply<'_>| match direction {
@@ -94,7 +94,7 @@ impl Replayer {
     }
 
     /// Sends the taps of the file until its end, or until told to stop. `lines`: how many there are.
-    pub(super) fn run(&mut self, path: &Path, lines: u64, stop: &Stop) -> Result<()> {
+    pub(super) fn run(&mut self, path: &Path, lines: u64, stop: &StopSignal) -> Result<()> {
         let style = ProgressStyle::with_template("replaying {bar:40} {pos}/{len} {per_sec} {eta}");
         let bar = ProgressBar::new(lines);
         bar.set_style(style.expect("the template is a constant that indicatif takes"));
@@ -113,9 +113,9 @@ impl Replayer {
         Ok(())
     }
 
-    fn take(&mut self, tap: &tap::TflTap<'_>, stop: &Stop) -> Result<(), ClientError> {
+    fn take(&mut self, tap: &tap::TflTap<'_>, stop: &StopSignal) -> Result<(), ClientError> {
         let Some(station_id) = self.places.id(tap.place) else {
-            let (Place::Station(name) | Place::BusRoute(name)) = tap.place;
+            let (Location::Station(name) | Location::BusRoute(name)) = tap.place;
             *self.unknown.by_name.entry(name.to_string()).or_default() += 1;
             return Ok(());
         };
@@ -127,7 +127,7 @@ impl Replayer {
         Ok(())
     }
 
-    fn send_waiting(&mut self, stop: &Stop) -> Result<(), ClientError> {
+    fn send_waiting(&mut self, stop: &StopSignal) -> Result<(), ClientError> {
         let date_time_ms = self.start_ms + i64::from(self.minute) * 60_000;
         let calls = std::mem::take(&mut self.waiting);
         for (place, call) in calls.iter().enumerate() {

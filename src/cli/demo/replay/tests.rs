@@ -46,7 +46,7 @@ fn replay(
         server: Server { server },
         json: true,
     };
-    tfl.run(&Stop::default())
+    tfl.run(&StopSignal::default())
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_wrong_day_is_an_error() {
         server: Server { server: "localhost".parse().unwrap() },
         json: false,
     };
-    assert!(tfl.run(&Stop::default()).unwrap_err().to_string().contains("--date"));
+    assert!(tfl.run(&StopSignal::default()).unwrap_err().to_string().contains("--date"));
 }
 
 #[test]
@@ -111,11 +111,11 @@ fn tfl_dataset_is_parsed() {
     let defects: u64 = survey.defects.values().map(|(count, _)| count).sum();
     assert!(defects <= 1, "{:?}", survey.defects);
     let known = file::station_names(&data.join("stations.csv")).unwrap();
-    let places = Places::new(&survey.stations, &survey.bus_routes, Some(&known));
+    let places = Locations::new(&survey.stations, &survey.bus_routes, Some(&known));
     let unknown = survey
         .stations
         .iter()
-        .filter(|name| places.id(crate::tools::replay::tap::Place::Station(name)).is_none());
+        .filter(|name| places.id(crate::tools::replay::tap::Location::Station(name)).is_none());
     let unknown: Vec<_> = unknown.collect();
     assert!(unknown.len() < 40, "most names are found: {unknown:?}");
 }

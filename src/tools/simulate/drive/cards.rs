@@ -1,6 +1,6 @@
 //! Cards: created once, then recharged.
 
-use super::{Drive, Driven, LAST_REPLIES_MAX, Stopwatch};
+use super::{DriverContext, DriverResult, LAST_REPLIES_MAX, Stopwatch};
 use crate::{
     os::clock,
     tools::{
@@ -20,7 +20,7 @@ use tollgate_schema::{codec::ParamWriter, value::Value};
 
 /// Creates cards 1 to `count` unless they are there. `progress` is told how many have been sent. Returns
 /// whether there was anything to do.
-pub(crate) fn create(drive: &Drive, count: i32, mut progress: impl FnMut(i32)) -> Result<bool> {
+pub(crate) fn create(drive: &DriverContext, count: i32, mut progress: impl FnMut(i32)) -> Result<bool> {
     let mut connection = Connection::open(&drive.server)?;
     if is_there(&mut connection, count)? {
         return Ok(false);
@@ -103,7 +103,7 @@ impl RechargesDue {
     }
 
     /// Waits for the next ones; each with when it was due. `None`: it is time to end.
-    pub(super) fn next(&mut self, drive: &Drive) -> Option<Vec<(Recharge, Instant)>> {
+    pub(super) fn next(&mut self, drive: &DriverContext) -> Option<Vec<(Recharge, Instant)>> {
         if !drive.wait_until(self.watch.at(self.pacer.next_us())) {
             return None;
         }
@@ -119,12 +119,12 @@ impl RechargesDue {
 
 /// Recharges any of cards 1 to `cards`, so many a second.
 pub(crate) fn recharges(
-    drive: &Drive,
+    drive: &DriverContext,
     per_second: f64,
     cards: i32,
     random: SmallRng,
     tally: &Arc<Mutex<CallTally>>,
-) -> Driven {
+) -> DriverResult {
     let counted = tally.clone();
     let mut pipeline = Pipeline::open(&drive.server, drive.window, move |(), reply| {
         counted.lock().add(&reply);
@@ -145,7 +145,7 @@ pub(crate) fn recharges(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{os::stop::Stop, tools::client::testing};
+    use crate::{os::stop::StopSignal, tools::client::testing};
     use std::collections::BTreeSet;
     use tollgate_schema::{
         codec::{
@@ -185,7 +185,7 @@ mod tests {
     fn cards_are_created_once_and_what_is_missing_is_added() {
         let cards = Arc::new(Mutex::new(BTreeSet::from([5, 6])));
         let server = server(&cards, 4);
-        let drive = Drive { server, stop: Arc::new(Stop::default()), end: None, window: 16 };
+        let drive = DriverContext { server, stop: Arc::new(StopSignal::default()), end: None, window: 16 };
         let mut told = Vec::new();
         assert!(create(&drive, 2_500, |sent| told.push(sent)).unwrap());
         assert_eq!(*cards.lock(), (1..=2_500).collect());
@@ -197,9 +197,9 @@ mod tests {
     fn a_stop_leaves_the_last_card_out() {
         let cards = Arc::new(Mutex::new(BTreeSet::new()));
         let server = server(&cards, 2);
-        let stop = Arc::new(Stop::default());
+        let stop = Arc::new(StopSignal::default());
         stop.stop();
-        let drive = Drive { server, stop, end: None, window: 16 };
+        let drive = DriverContext { server, stop, end: None, window: 16 };
         assert!(create(&drive, 2_500, |_| ()).is_err());
         assert!(!cards.lock().contains(&2_500));
     }

@@ -1,7 +1,7 @@
 //! Trains, recharges and payments over the Kafka port: records for the topics that call procedures, from an
 //! idempotent producer. Never knows: what the server does with a record, only whether it was taken.
 
-use super::{Drive, LAST_REPLIES_MAX, Stopwatch, cards::RechargesDue, trains::Timetable};
+use super::{DriverContext, LAST_REPLIES_MAX, Stopwatch, cards::RechargesDue, trains::Timetable};
 use crate::{
     os::clock,
     tools::{
@@ -138,7 +138,7 @@ impl Sender {
 }
 
 /// As [`super::trains::trains`], over the Kafka port at `kafka`.
-pub(crate) fn trains(drive: &Drive, kafka: &str, speed: f64, tally: &Arc<Mutex<CallTally>>) -> Result<()> {
+pub(crate) fn trains(drive: &DriverContext, kafka: &str, speed: f64, tally: &Arc<Mutex<CallTally>>) -> Result<()> {
     let sender = Sender::open(kafka, drive.window, TRAIN_TOPIC, tally)?;
     let mut timetable = Timetable::new(speed);
     while let Some(events) = timetable.next(drive) {
@@ -151,7 +151,7 @@ pub(crate) fn trains(drive: &Drive, kafka: &str, speed: f64, tally: &Arc<Mutex<C
 
 /// As [`super::cards::recharges`], over the Kafka port at `kafka`.
 pub(crate) fn recharges(
-    drive: &Drive,
+    drive: &DriverContext,
     kafka: &str,
     per_second: f64,
     cards: i32,
@@ -170,7 +170,7 @@ pub(crate) fn recharges(
 
 /// So many payments a second.
 pub(crate) fn payments(
-    drive: &Drive,
+    drive: &DriverContext,
     kafka: &str,
     per_second: f64,
     mut payments: Payments,

@@ -10,7 +10,7 @@ pub(crate) mod trains;
 use crate::{
     os::{
         clock,
-        stop::{self, Stop},
+        stop::{self, StopSignal},
     },
     tools::client::{ClientError, ServerAddress},
 };
@@ -21,9 +21,9 @@ use std::{
 
 /// What every simulator needs to know.
 #[derive(Clone)]
-pub(crate) struct Drive {
+pub(crate) struct DriverContext {
     pub server: ServerAddress,
-    pub stop: Arc<Stop>,
+    pub stop: Arc<StopSignal>,
     /// When to end without being told; `None`: never.
     pub end: Option<Instant>,
     /// Calls that may wait for their reply.
@@ -67,7 +67,7 @@ impl Stopwatch {
     }
 }
 
-impl Drive {
+impl DriverContext {
     /// Waits until then, but no longer than until the end; true: go on.
     fn wait_until(&self, moment: Instant) -> bool {
         let moment = at_tick(moment);
@@ -80,4 +80,4 @@ impl Drive {
 }
 
 /// A simulator's outcome: losing the server is an error unless it was told to stop.
-type Driven = Result<(), ClientError>;
+type DriverResult = Result<(), ClientError>;

@@ -2,13 +2,13 @@
 //! been lost on its way is sent again with the same id, so that it is judged once. Before a run it
 //! gives the node what the rules go by: a blacklist, tagged accounts, and a month of past payments.
 
-use super::{Drive, LAST_REPLIES_MAX, Rate, Stopwatch};
+use super::{DriverContext, LAST_REPLIES_MAX, Rate, Stopwatch};
 use crate::{
     os::clock,
     tools::{
         client::{
             ClientError, Credentials, Pipeline, ServerAddress,
-            http::{HttpAnswer, HttpClient},
+            http::{HttpResponse, HttpClient},
             pacer::Pacer,
         },
         simulate::{
@@ -96,7 +96,7 @@ fn call_each<T>(
 
 /// Sends payments at a rate, whatever the server does; each one's duration counts from when it was due.
 pub(crate) fn payments(
-    drive: &Drive,
+    drive: &DriverContext,
     http: &ServerAddress,
     rate: Rate,
     payments: Payments,
@@ -129,7 +129,7 @@ struct Schedule {
 impl Schedule {
     /// Waits for the next payment; `None`: it is time to end. Others wait for this one meanwhile, for theirs
     /// come later.
-    fn next(&mut self, drive: &Drive) -> Option<(Payment, Instant)> {
+    fn next(&mut self, drive: &DriverContext) -> Option<(Payment, Instant)> {
         let due = match &mut self.pacer {
             None => drive.goes_on().then(clock::now)?,
             Some(pacer) => {
@@ -148,7 +148,7 @@ impl Schedule {
 
 /// What all threads that send payments have in common.
 struct Sender<'a> {
-    drive: &'a Drive,
+    drive: &'a DriverContext,
     client: HttpClient,
     schedule: Mutex<Schedule>,
     tally: &'a Mutex<AssessmentTally>,
@@ -167,7 +167,7 @@ impl Sender<'_> {
         }
     }
 
-    fn send(&self, body: &[u8]) -> Result<HttpAnswer, ClientError> {
+    fn send(&self, body: &[u8]) -> Result<HttpResponse, ClientError> {
         let end = clock::now() + REPEAT_MAX;
         loop {
             let answer = self.client.request("POST", ASSESS, body);
@@ -190,7 +190,7 @@ const UNAVAILABLE: u16 = 503;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{os::stop::Stop, tools::client::testing};
+    use crate::{os::stop::StopSignal, tools::client::testing};
     use rand::{SeedableRng, rngs::SmallRng};
     use std::{
         collections::BTreeMap,
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn a_payment_that_was_lost_is_sent_again_with_its_id() {
         let seen: Arc<Mutex<BTreeMap<String, u32>>> = Arc::default();
-        let stop = Arc::new(Stop::default());
+        let stop = Arc::new(StopSignal::default());
         let (requests, told) = (seen.clone(), stop.clone());
         let http = testing::listen_many(200, move |mut stream| {
             let mut request = Vec::new();
@@ -233,7 +233,7 @@ mod tests {
             }
         });
         let tally = Arc::new(Mutex::new(AssessmentTally::default()));
-        let drive = Drive { server: http.clone(), stop, end: None, window: 1 };
+        let drive = DriverContext { server: http.clone(), stop, end: None, window: 1 };
         let random = SmallRng::seed_from_u64(1);
         payments(&drive, &http, Rate::PerSecond(1000.0), Payments::new("run", random), &tally).expect("done");
         let tally = tally.lock();

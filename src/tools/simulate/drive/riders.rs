@@ -1,6 +1,6 @@
 //! `ValidateEntry` for riders who come in, `ProcessExit` for those who leave.
 
-use super::{Drive, Driven, LAST_REPLIES_MAX, Rate, Stopwatch};
+use super::{DriverContext, DriverResult, LAST_REPLIES_MAX, Rate, Stopwatch};
 use crate::{
     os::clock,
     tools::{
@@ -33,7 +33,7 @@ enum Ride {
 const CALLS_PER_LOOK: usize = 256;
 
 /// Riders come in at a rate; each one that is let in leaves about a second later.
-pub(crate) fn riders(drive: &Drive, rate: Rate, mut riders: Riders, tallies: &RideTallies) -> Driven {
+pub(crate) fn riders(drive: &DriverContext, rate: Rate, mut riders: Riders, tallies: &RideTallies) -> DriverResult {
     let entered = Arc::new(Mutex::new(Vec::new()));
     let on_reply = count(tallies.clone(), entered.clone());
     let mut pipeline = Pipeline::open(&drive.server, drive.window, on_reply)?;
@@ -77,7 +77,7 @@ pub(crate) const COPIED_CARD: i32 = 4242;
 const COPIED_ENTRIES: [(i64, i32); 6] = [(51, 1), (42, 2), (31, 3), (18, 5), (4, 6), (0, 4)];
 
 /// Has [`COPIED_CARD`] enter all over the line within the last hour.
-pub(crate) fn copied_card(drive: &Drive, tallies: &RideTallies) -> Driven {
+pub(crate) fn copied_card(drive: &DriverContext, tallies: &RideTallies) -> DriverResult {
     let mut pipeline = Pipeline::open(&drive.server, 1, count(tallies.clone(), Arc::default()))?;
     pipeline.call("RechargeCard", Ride::Recharge, clock::now(), |params| {
         params.put_i32(COPIED_CARD).put_i32(2_000).put_i32(1);

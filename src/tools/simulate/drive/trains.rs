@@ -1,6 +1,6 @@
 //! `TRAIN_EVENTS.insert` for each arrival and departure.
 
-use super::{Drive, Driven, LAST_REPLIES_MAX, Stopwatch};
+use super::{DriverContext, DriverResult, LAST_REPLIES_MAX, Stopwatch};
 use crate::{
     os::clock,
     tools::{
@@ -39,7 +39,7 @@ impl Timetable {
 
     /// Waits for what happens next; each event with its time on the wall clock, and when it was due.
     /// `None`: it is time to end.
-    pub(super) fn next(&mut self, drive: &Drive) -> Option<Vec<(TrainEvent, i64, Instant)>> {
+    pub(super) fn next(&mut self, drive: &DriverContext) -> Option<Vec<(TrainEvent, i64, Instant)>> {
         if !drive.wait_until(self.watch.at(self.real_us(self.trains.next_us()))) {
             return None;
         }
@@ -54,7 +54,7 @@ impl Timetable {
 }
 
 /// Runs the trains, `speed` times as fast as real ones.
-pub(crate) fn trains(drive: &Drive, speed: f64, tally: &Arc<Mutex<CallTally>>) -> Driven {
+pub(crate) fn trains(drive: &DriverContext, speed: f64, tally: &Arc<Mutex<CallTally>>) -> DriverResult {
     let counted = tally.clone();
     let mut pipeline = Pipeline::open(&drive.server, drive.window, move |(), reply| {
         counted.lock().add(&reply);
@@ -75,7 +75,7 @@ pub(crate) fn trains(drive: &Drive, speed: f64, tally: &Arc<Mutex<CallTally>>) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{os::stop::Stop, tools::client::testing};
+    use crate::{os::stop::StopSignal, tools::client::testing};
     use tollgate_schema::{
         codec::{
             ParamReader, RawParam,
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn events_go_out_with_their_time_until_told_to_stop() {
         let seen: Arc<Mutex<Vec<Vec<Value>>>> = Arc::default();
-        let stop = Arc::new(Stop::default());
+        let stop = Arc::new(StopSignal::default());
         let server = {
             let (seen, stop) = (seen.clone(), stop.clone());
             testing::serve(move |call, out| {
@@ -104,7 +104,7 @@ mod tests {
         };
         let tally = Arc::new(Mutex::new(CallTally::default()));
         let before_us = clock::wall_us();
-        trains(&Drive { server, stop, end: None, window: 100 }, 1_000.0, &tally).unwrap();
+        trains(&DriverContext { server, stop, end: None, window: 100 }, 1_000.0, &tally).unwrap();
         let seen = seen.lock();
         assert!(seen.len() >= 50);
         assert_eq!(tally.lock().done, seen.len() as u64);

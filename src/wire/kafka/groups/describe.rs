@@ -45,7 +45,7 @@ pub struct MemberDescription {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct GroupListing {
     pub group: String,
     pub protocol_type: String,
     pub state: GroupState,
@@ -72,8 +72,8 @@ impl Group {
         }
     }
 
-    pub(super) fn listed(&self) -> Listed {
-        Listed {
+    pub(super) fn listed(&self) -> GroupListing {
+        GroupListing {
             group: self.id.clone(),
             protocol_type: self.protocol_type.clone(),
             state: self.state(),

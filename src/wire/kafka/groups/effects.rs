@@ -8,11 +8,11 @@ use bytes::Bytes;
 pub enum Effect {
     Joined {
         waiter: u64,
-        result: Result<Joined, JoinError>,
+        result: Result<JoinResult, JoinError>,
     },
     Synced {
         waiter: u64,
-        result: Result<Synced, GroupError>,
+        result: Result<SyncResult, GroupError>,
     },
     /// To a heartbeat.
     Answer {
@@ -22,7 +22,7 @@ pub enum Effect {
     /// To a leave, in the order asked.
     Left {
         waiter: u64,
-        members: Vec<Left>,
+        members: Vec<LeaveResult>,
     },
     /// To be made durable, a group's changes in the order given; then `Groups::persisted` is to be called.
     /// No state: the group is to be forgotten.
@@ -37,7 +37,7 @@ pub enum Effect {
 
 /// A generation, as one member is told of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinResult {
     pub generation: i32,
     pub protocol_type: String,
     pub protocol_name: String,
@@ -66,7 +66,7 @@ pub struct JoinError {
 
 /// A member's assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncResult {
     pub protocol_type: String,
     pub protocol_name: String,
     pub assignment: Bytes,
@@ -74,7 +74,7 @@ pub struct Synced {
 
 /// What became of one member that was to leave.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Left {
+pub struct LeaveResult {
     pub member_id: String,
     pub instance_id: Option<String>,
     pub result: Result<(), GroupError>,
@@ -88,7 +88,7 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn joined(&mut self, waiter: u64, joined: Joined) {
+    pub(super) fn joined(&mut self, waiter: u64, joined: JoinResult) {
         self.effects.push(Effect::Joined { waiter, result: Ok(joined) });
     }
 
@@ -97,7 +97,7 @@ impl Outbox {
         self.effects.push(Effect::Joined { waiter, result });
     }
 
-    pub(super) fn synced(&mut self, waiter: u64, result: Result<Synced, GroupError>) {
+    pub(super) fn synced(&mut self, waiter: u64, result: Result<SyncResult, GroupError>) {
         self.effects.push(Effect::Synced { waiter, result });
     }
 

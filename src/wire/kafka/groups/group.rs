@@ -3,7 +3,7 @@
 
 use super::{
     describe::GroupState,
-    effects::{Joined, JoinedMember, Outbox, Synced},
+    effects::{JoinResult, JoinedMember, Outbox, SyncResult},
     error::GroupError,
     limits::{Config, GENERATIONS_RESERVED},
     member::Member,
@@ -38,7 +38,7 @@ pub(super) struct Initial {
 pub(super) struct Takeover {
     pub(super) change: u64,
     pub(super) member_id: String,
-    pub(super) answer: Joined,
+    pub(super) answer: JoinResult,
 }
 
 #[derive(Clone, Debug)]
@@ -170,9 +170,9 @@ impl Group {
     }
 
     /// What this member is told of the current generation.
-    pub(super) fn joined(&self, member_id: &str) -> Joined {
+    pub(super) fn joined(&self, member_id: &str) -> JoinResult {
         let members = if self.is_leader(member_id) { self.joined_members() } else { Vec::new() };
-        Joined {
+        JoinResult {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone().unwrap_or_default(),
@@ -193,8 +193,8 @@ impl Group {
         self.members.values().map(one).collect()
     }
 
-    pub(super) fn synced(&self, member: &Member) -> Synced {
-        Synced {
+    pub(super) fn synced(&self, member: &Member) -> SyncResult {
+        SyncResult {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone().unwrap_or_default(),
             assignment: member.assignment.clone(),

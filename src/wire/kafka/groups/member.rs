@@ -1,7 +1,7 @@
 //! One member of a group: what it can do, what it was assigned, whether it is alive. Never knows the others.
 
 use super::{
-    effects::{Outbox, Synced},
+    effects::{Outbox, SyncResult},
     error::GroupError,
     limits::NEW_MEMBER_JOIN_TIMEOUT_MS,
 };
@@ -79,7 +79,7 @@ impl Member {
         self.answer_sync(Err(error), out);
     }
 
-    pub(super) fn answer_sync(&mut self, result: Result<Synced, GroupError>, out: &mut Outbox) {
+    pub(super) fn answer_sync(&mut self, result: Result<SyncResult, GroupError>, out: &mut Outbox) {
         if let Some(waiter) = self.sync_waiter.take() {
             out.synced(waiter, result);
         }

@@ -31,11 +31,11 @@ mod timers;
 #[cfg(test)]
 mod tests;
 
-pub use describe::{Description, GroupState, Listed, MemberDescription};
-pub use effects::{Effect, JoinError, Joined, JoinedMember, Left, Synced};
+pub use describe::{Description, GroupState, GroupListing, MemberDescription};
+pub use effects::{Effect, JoinError, JoinResult, JoinedMember, LeaveResult, SyncResult};
 pub use error::{GroupError, StateError};
 pub use limits::Config;
-pub use requests::{Identity, JoinGroup, Leaving, SyncGroup};
+pub use requests::{Identity, JoinGroup, LeavingMember, SyncGroup};
 
 use effects::Outbox;
 use group::Group;
@@ -103,12 +103,12 @@ impl Groups {
         self.out.effects.push(Effect::Answer { waiter, result });
     }
 
-    pub fn leave(&mut self, group: &str, leaving: Vec<Leaving>, waiter: u64, now_ms: u64) {
+    pub fn leave(&mut self, group: &str, leaving: Vec<LeavingMember>, waiter: u64, now_ms: u64) {
         let members = match (join::check_group_id(group), self.groups.get_mut(group)) {
             (Ok(()), Some(entry)) => entry.group.leave(leaving, &self.config, now_ms, &mut self.out),
             (checked, _) => {
                 let error = checked.err().unwrap_or(GroupError::UnknownMemberId);
-                let refused = |one: Leaving| Left {
+                let refused = |one: LeavingMember| LeaveResult {
                     member_id: one.member_id,
                     instance_id: one.instance_id,
                     result: Err(error),
@@ -141,8 +141,8 @@ impl Groups {
     }
 
     /// By name, so that the order is always the same.
-    pub fn list(&self) -> Vec<Listed> {
-        let mut all: Vec<Listed> = self.groups.values().map(|entry| entry.group.listed()).collect();
+    pub fn list(&self) -> Vec<GroupListing> {
+        let mut all: Vec<GroupListing> = self.groups.values().map(|entry| entry.group.listed()).collect();
         all.sort_by(|left, right| left.group.cmp(&right.group));
         all
     }

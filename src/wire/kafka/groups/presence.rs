@@ -1,11 +1,11 @@
 //! Signs of life and of departure: heartbeats, commits, leaves. Never knows offsets.
 
 use super::{
-    effects::{Left, Outbox},
+    effects::{LeaveResult, Outbox},
     error::GroupError,
     group::{Group, Phase},
     limits::Config,
-    requests::{Identity, Leaving},
+    requests::{Identity, LeavingMember},
 };
 
 impl Group {
@@ -47,16 +47,16 @@ impl Group {
 
     pub(super) fn leave(
         &mut self,
-        leaving: Vec<Leaving>,
+        leaving: Vec<LeavingMember>,
         config: &Config,
         now_ms: u64,
         out: &mut Outbox,
-    ) -> Vec<Left> {
+    ) -> Vec<LeaveResult> {
         let mut members_left = false;
         let mut results = Vec::with_capacity(leaving.len());
         for one in leaving {
             let result = self.leave_one(&one, &mut members_left, out);
-            results.push(Left { member_id: one.member_id, instance_id: one.instance_id, result });
+            results.push(LeaveResult { member_id: one.member_id, instance_id: one.instance_id, result });
         }
         if members_left {
             self.removed(config, now_ms, out);
@@ -69,7 +69,7 @@ impl Group {
 
     fn leave_one(
         &mut self,
-        leaving: &Leaving,
+        leaving: &LeavingMember,
         members_left: &mut bool,
         out: &mut Outbox,
     ) -> Result<(), GroupError> {

@@ -47,7 +47,7 @@ pub struct Identity {
 
 /// One member that leaves or is sent away: by its id, or by its instance id alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leaving {
+pub struct LeavingMember {
     pub member_id: String,
     pub instance_id: Option<String>,
 }

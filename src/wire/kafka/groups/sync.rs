@@ -2,7 +2,7 @@
 //! Never knows how it is made durable.
 
 use super::{
-    effects::{Outbox, Synced},
+    effects::{Outbox, SyncResult},
     error::GroupError,
     group::{Group, Phase},
     limits::{self, Config, GENERATIONS_RESERVED},
@@ -27,7 +27,7 @@ impl Group {
         waiter: u64,
         now_ms: u64,
         out: &mut Outbox,
-    ) -> Result<Option<Synced>, GroupError> {
+    ) -> Result<Option<SyncResult>, GroupError> {
         self.check_member(&request.member_id, request.instance_id.as_deref())?;
         if request.generation != self.generation {
             return Err(GroupError::IllegalGeneration);

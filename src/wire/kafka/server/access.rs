@@ -2,12 +2,12 @@
 //! topic by topic, all others as a whole. It never knows: how the caller has logged in.
 
 use super::{
-    front::KafkaFront,
+    front::KafkaBroker,
     topics::{Content, Topic},
 };
 use crate::{
     format::topic_identity::is_for_errors,
-    security::{Caller, ChangeRecord, Denial},
+    security::{Caller, ChangeRecord, PermissionDenied},
     wire::kafka::protocol::{
         ErrorCode, Request, Response, alter_configs, create_partitions, create_topics, delete_groups,
         delete_records, delete_topics, describe_groups, describe_log_dirs, heartbeat,
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use tollgate_procedures::{builtin::audit, rights::Permission};
 use tollgate_schema::mask::Mask;
 
-pub(super) fn may_write(front: &KafkaFront, caller: &Caller, name: &str) -> bool {
+pub(super) fn may_write(front: &KafkaBroker, caller: &Caller, name: &str) -> bool {
     if caller.rights().has(Permission::Admin) {
         return true;
     }
@@ -31,7 +31,7 @@ pub(super) fn may_write(front: &KafkaFront, caller: &Caller, name: &str) -> bool
     caller.rights().may_write(registry.catalog(), name, procedure)
 }
 
-pub(super) fn check_write(front: &KafkaFront, caller: &Caller, name: &str) -> Result<(), Denial> {
+pub(super) fn check_write(front: &KafkaBroker, caller: &Caller, name: &str) -> Result<(), PermissionDenied> {
     if may_write(front, caller, name) {
         return Ok(());
     }
@@ -42,7 +42,7 @@ pub(super) fn check_write(front: &KafkaFront, caller: &Caller, name: &str) -> Re
 }
 
 /// Records produced records in the audit trail, like the equivalent call on any other port.
-pub(super) fn note_write(front: &KafkaFront, caller: &Caller, topic: &Topic) {
+pub(super) fn note_write(front: &KafkaBroker, caller: &Caller, topic: &Topic) {
     match &topic.content {
         Content::Procedure(target) => {
             let registry = front.context.router.registry();
@@ -57,7 +57,7 @@ pub(super) fn note_write(front: &KafkaFront, caller: &Caller, topic: &Topic) {
 
 /// A topic with `ALLOW` keeps strangers from its stream, whatever other topic the configuration makes of
 /// that.
-fn may_read(front: &KafkaFront, caller: &Caller, name: &str) -> bool {
+fn may_read(front: &KafkaBroker, caller: &Caller, name: &str) -> bool {
     let (rights, registry) = (caller.rights(), front.context.router.registry());
     let (catalog, topic) = (registry.catalog(), front.topics.named(name));
     let stream = topic.as_ref().and_then(|topic| match &topic.content {
@@ -70,23 +70,23 @@ fn may_read(front: &KafkaFront, caller: &Caller, name: &str) -> bool {
     rights.names_readable(name) || rights.may_read(catalog, stream.map_or(name, String::as_str))
 }
 
-fn check_read(front: &KafkaFront, caller: &Caller, name: &str) -> Result<(), Denial> {
+fn check_read(front: &KafkaBroker, caller: &Caller, name: &str) -> Result<(), PermissionDenied> {
     may_read(front, caller, name).then_some(()).ok_or_else(|| caller.deny_reading(name))
 }
 
 /// Whether he is told that there is such a topic, and where it ends.
-pub(super) fn may_see(front: &KafkaFront, caller: &Caller, name: &str) -> bool {
+pub(super) fn may_see(front: &KafkaBroker, caller: &Caller, name: &str) -> bool {
     caller.rights().has(Permission::Monitor)
         || may_write(front, caller, name)
         || may_read(front, caller, name)
 }
 
-pub(super) fn check_seen(front: &KafkaFront, caller: &Caller, name: &str) -> Result<(), Denial> {
+pub(super) fn check_seen(front: &KafkaBroker, caller: &Caller, name: &str) -> Result<(), PermissionDenied> {
     may_see(front, caller, name).then_some(()).ok_or_else(|| caller.deny_reading(name))
 }
 
 /// Lets him read a topic, with what hides its personal columns if he may not see them.
-pub(super) fn mask(front: &KafkaFront, caller: &Caller, topic: &Topic) -> Result<Option<Mask>, Denial> {
+pub(super) fn mask(front: &KafkaBroker, caller: &Caller, topic: &Topic) -> Result<Option<Mask>, PermissionDenied> {
     if front.context.security.is_open() {
         return Ok(None);
     }
@@ -114,7 +114,7 @@ pub(super) fn mask(front: &KafkaFront, caller: &Caller, topic: &Topic) -> Result
 
 /// Waits for a rebalance, unless the user loses access to consumer groups first.
 pub(super) async fn while_consumer<T>(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     caller: &Caller,
     rebalance: impl Future<Output = T>,
 ) -> Result<T, ErrorCode> {
@@ -130,26 +130,26 @@ pub(super) async fn while_consumer<T>(
 }
 
 /// Why a whole request is refused.
-pub(super) struct Refusal(ErrorCode, Denial);
+pub(super) struct AccessError(ErrorCode, PermissionDenied);
 
 /// Refuses a request, or says what the audit trail is to say of it, if it changes topics or groups.
 pub(super) fn check(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     caller: &Caller,
     request: &Request,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Option<String>, AccessError> {
     use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
     if front.context.security.is_open() {
         return Ok(None);
     }
     let api = request.api().name();
     let require = |permission, code| {
-        caller.require(permission, format_args!("send {api}")).map_err(|denial| Refusal(code, denial))
+        caller.require(permission, format_args!("send {api}")).map_err(|denial| AccessError(code, denial))
     };
     let each = |names: &mut dyn Iterator<Item = &String>,
-                check: fn(&KafkaFront, &Caller, &str) -> Result<(), Denial>| {
+                check: fn(&KafkaBroker, &Caller, &str) -> Result<(), PermissionDenied>| {
         let denial = names.filter_map(|name| check(front, caller, name).err()).next();
-        denial.map_or(Ok(None), |denial| Err(Refusal(TopicAuthorizationFailed, denial)))
+        denial.map_or(Ok(None), |denial| Err(AccessError(TopicAuthorizationFailed, denial)))
     };
     let change = |permission, code, names: &mut dyn Iterator<Item = &String>| {
         let names: Vec<String> = names.take(10).map(|name| format!("{name:.80}")).collect();
@@ -263,7 +263,7 @@ fn each<A, B>(asked: Vec<A>, answer: impl Fn(A) -> B) -> Vec<B> {
     asked.into_iter().map(answer).collect()
 }
 
-impl Refusal {
+impl AccessError {
     /// Clients look for the error beside each thing that they have asked about.
     pub(super) fn response(self, request: Request, version: i16) -> Response {
         let error = self.0;

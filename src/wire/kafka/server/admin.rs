@@ -1,7 +1,7 @@
 //! Topics that clients make, change and delete.
 
 use super::{
-    front::KafkaFront,
+    front::KafkaBroker,
     offsets, removal,
     settings::Settings,
     topics::{Content, Topic, check_name},
@@ -32,17 +32,17 @@ use tollgate_procedures::builtin::topics::{TopicChange, TopicMake};
 const PARTITIONS_MAX: i32 = 1000;
 
 /// Why something is not done, with a text for people.
-pub(super) type Refused = (ErrorCode, String);
+pub(super) type AdminError = (ErrorCode, String);
 
-fn failed(error: &CallError) -> Refused {
+fn failed(error: &CallError) -> AdminError {
     let code = if error.is_temporary() { ErrorCode::RequestTimedOut } else { ErrorCode::UnknownServerError };
     (code, error.to_string())
 }
 
-impl KafkaFront {
+impl KafkaBroker {
     /// The topic of that name; made, if there is none, this is allowed and the client wants it.
     pub(super) async fn topic_or_make(
-        self: &Arc<KafkaFront>,
+        self: &Arc<KafkaBroker>,
         caller: &Caller,
         name: &str,
         is_wanted: bool,
@@ -63,10 +63,10 @@ impl KafkaFront {
 
 /// Makes a topic, or only says whether it could be.
 async fn make(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     wanted: &CreatableTopic,
     only_check: bool,
-) -> Result<Arc<Topic>, Refused> {
+) -> Result<Arc<Topic>, AdminError> {
     check_name(&wanted.name)?;
     let config = &front.context.config.kafka;
     let mut partitions = wanted.num_partitions;
@@ -129,7 +129,7 @@ fn new_id() -> TopicId {
     id
 }
 
-pub(super) async fn create(front: &Arc<KafkaFront>, request: CreateTopicsRequest) -> CreateTopicsResponse {
+pub(super) async fn create(front: &Arc<KafkaBroker>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut counts = BTreeMap::<&str, usize>::new();
     request.topics.iter().for_each(|topic| *counts.entry(&topic.name).or_default() += 1);
@@ -174,7 +174,7 @@ fn own_settings(topic: &Topic) -> Vec<CreatableTopicConfigs> {
     told.collect()
 }
 
-fn to_change(topic: &Topic) -> Result<(), Refused> {
+fn to_change(topic: &Topic) -> Result<(), AdminError> {
     if topic.is_declared() {
         let text = format!("{} is declared in the schema, and changed there", topic.name);
         return Err((ErrorCode::PolicyViolation, text));
@@ -182,13 +182,13 @@ fn to_change(topic: &Topic) -> Result<(), Refused> {
     Ok(())
 }
 
-fn known(front: &KafkaFront, name: &str) -> Result<Arc<Topic>, Refused> {
+fn known(front: &KafkaBroker, name: &str) -> Result<Arc<Topic>, AdminError> {
     let text = "This server does not host this topic-partition.";
     front.topics.named(name).ok_or_else(|| (ErrorCode::UnknownTopicOrPartition, text.to_string()))
 }
 
 pub(super) async fn delete(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     request: DeleteTopicsRequest,
     version: i16,
 ) -> DeleteTopicsResponse {
@@ -215,7 +215,7 @@ pub(super) async fn delete(
     DeleteTopicsResponse { throttle_time_ms: 0, responses }
 }
 
-async fn remove(front: &Arc<KafkaFront>, topic: &Arc<Topic>) -> Result<(), Refused> {
+async fn remove(front: &Arc<KafkaBroker>, topic: &Arc<Topic>) -> Result<(), AdminError> {
     to_change(topic)?;
     let _changing = front.changing.lock().await;
     if front.topics.with_id(&topic.id).is_none() {
@@ -226,7 +226,7 @@ async fn remove(front: &Arc<KafkaFront>, topic: &Arc<Topic>) -> Result<(), Refus
 }
 
 pub(super) async fn create_partitions(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let mut results = Vec::with_capacity(request.topics.len());
@@ -241,7 +241,7 @@ pub(super) async fn create_partitions(
     CreatePartitionsResponse { throttle_time_ms: 0, results }
 }
 
-async fn grow(front: &Arc<KafkaFront>, name: &str, count: i32, only_check: bool) -> Result<(), Refused> {
+async fn grow(front: &Arc<KafkaBroker>, name: &str, count: i32, only_check: bool) -> Result<(), AdminError> {
     let topic = known(front, name)?;
     to_change(&topic)?;
     if count <= topic.partitions || count > PARTITIONS_MAX {
@@ -257,11 +257,11 @@ async fn grow(front: &Arc<KafkaFront>, name: &str, count: i32, only_check: bool)
 
 /// Gives a topic that clients made another number of partitions, or other settings.
 pub(super) async fn change(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     topic: &Arc<Topic>,
     partitions: i32,
     settings: Settings,
-) -> Result<(), Refused> {
+) -> Result<(), AdminError> {
     to_change(topic)?;
     let _changing = front.changing.lock().await;
     let call = TopicChange { name: topic.name.clone(), partitions, configs: settings.to_json() };
@@ -276,7 +276,7 @@ pub(super) async fn change(
 }
 
 pub(super) async fn delete_records(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -297,7 +297,7 @@ pub(super) async fn delete_records(
 }
 
 /// Lets go of what is before an offset (-1: of everything); the first that is left.
-async fn trim(front: &Arc<KafkaFront>, name: &str, part: i32, offset: i64) -> Result<i64, ErrorCode> {
+async fn trim(front: &Arc<KafkaBroker>, name: &str, part: i32, offset: i64) -> Result<i64, ErrorCode> {
     let topic = front.topics.named(name).filter(|topic| topic.has(part));
     let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if !matches!(topic.content, Content::Log { .. }) {

@@ -16,51 +16,51 @@ const BYTES_MAX: usize = 64 << 20;
 const OVERHEAD_BYTES: usize = 200;
 
 /// A partition of a topic, by the topic's serial: its number comes from its name, which may be used again.
-pub(super) type Place = (i64, i32);
+pub(super) type CacheKey = (i64, i32);
 
 /// Record batches by stream, partition and offset, within a budget of memory.
 #[derive(Default)]
-pub(super) struct Encoded {
-    kept: Mutex<Kept>,
+pub(super) struct BatchCache {
+    kept: Mutex<CacheState>,
     turns: AtomicUsize,
 }
 
 #[derive(Default)]
-struct Kept {
+struct CacheState {
     /// By the offset of the first row.
-    places: FxHashMap<Place, BTreeMap<i64, Piece>>,
+    places: FxHashMap<CacheKey, BTreeMap<i64, CachedBatch>>,
     /// In the order they came.
-    order: VecDeque<(Place, i64)>,
+    order: VecDeque<(CacheKey, i64)>,
     bytes: usize,
 }
 
 /// A batch in its place.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Piece {
+pub(super) struct CachedBatch {
     pub(super) next_offset: i64,
     pub(super) batch: Bytes,
 }
 
-impl Piece {
+impl CachedBatch {
     fn weight(&self) -> usize {
         self.batch.len() + OVERHEAD_BYTES
     }
 }
 
-impl Encoded {
+impl BatchCache {
     /// Where to begin this time, of so many.
     pub(super) fn turn(&self, count: usize) -> usize {
         self.turns.fetch_add(1, Ordering::Relaxed) % count.max(1)
     }
 
     /// The batch that has this row.
-    pub(super) fn get(&self, place: Place, offset: i64) -> Option<Piece> {
+    pub(super) fn get(&self, place: CacheKey, offset: i64) -> Option<CachedBatch> {
         let kept = self.kept.lock();
         let (_, piece) = kept.places.get(&place)?.range(..=offset).next_back()?;
         (piece.next_offset > offset).then(|| piece.clone())
     }
 
-    pub(super) fn put(&self, place: Place, base_offset: i64, piece: Piece) {
+    pub(super) fn put(&self, place: CacheKey, base_offset: i64, piece: CachedBatch) {
         let mut kept = self.kept.lock();
         kept.bytes += piece.weight();
         let before = kept.places.entry(place).or_default().insert(base_offset, piece);
@@ -83,10 +83,10 @@ mod tests {
 
     #[test]
     fn the_oldest_make_room() {
-        let encoded = Encoded::default();
+        let encoded = BatchCache::default();
         let batch = Bytes::from(vec![0; 1 << 20]);
         for n in 0..100 {
-            let piece = Piece { next_offset: n * 10 + 10, batch: batch.clone() };
+            let piece = CachedBatch { next_offset: n * 10 + 10, batch: batch.clone() };
             encoded.put((1, 2), n * 10, piece.clone());
             encoded.put((1, 2), n * 10, piece.clone());
             assert_eq!(encoded.get((1, 2), n * 10 + 9), Some(piece));

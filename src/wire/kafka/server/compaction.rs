@@ -2,7 +2,7 @@
 //! each key, then batch by batch, and a batch with records that are no longer needed is replaced by what is
 //! left.
 
-use super::{front::KafkaFront, topics::Topic};
+use super::{front::KafkaBroker, topics::Topic};
 use crate::{
     calls::{CallError, own},
     limits, offload,
@@ -18,12 +18,12 @@ const READ_BYTES: usize = 1 << 20;
 const KEY_BYTES_MAX: usize = 64 << 20;
 
 /// A batch of a log.
-struct Kept {
+struct StoredBatch {
     base_offset: i64,
     batch: Batch,
 }
 
-impl Kept {
+impl StoredBatch {
     /// Returns whether reading the records may take too long for the network thread.
     fn is_expensive(&self) -> bool {
         self.batch.head.compression() != Ok(Compression::None)
@@ -45,16 +45,16 @@ impl Kept {
 
 /// The batches from the one that holds an offset on, some of them, and where the log ends.
 async fn read(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     topic: &Topic,
     part: i32,
     offset: i64,
-) -> Result<(Vec<Kept>, i64), CallError> {
+) -> Result<(Vec<StoredBatch>, i64), CallError> {
     let from_there = topic.log_read(part, offset, READ_BYTES);
     let page = own::call(&front.context.router, Some(front.home(part)), from_there).await?;
     let batches = page.batches.into_iter().filter_map(|KeptBatch { base_offset, batch }| {
         let batch = Batches::new(batch.freeze()).next()?.ok()?;
-        Some(Kept { base_offset, batch })
+        Some(StoredBatch { base_offset, batch })
     });
     Ok((batches.collect(), page.bounds.next_offset))
 }
@@ -62,7 +62,7 @@ async fn read(
 /// Compacts one partition's log. Records younger than `before_ms` stay as they are; the deletion of a key is
 /// told until it is older than `deleted_before_ms`. How many records went.
 pub(super) async fn compact(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     topic: &Topic,
     part: i32,
     before_ms: i64,
@@ -73,7 +73,7 @@ pub(super) async fn compact(
     loop {
         let (batches, next) = read(front, topic, part, offset).await?;
         end = next.max(end);
-        let Some(behind) = batches.last().map(Kept::next_offset) else { break };
+        let Some(behind) = batches.last().map(StoredBatch::next_offset) else { break };
         for kept in &batches {
             let scan = async {
                 let Ok(records) = kept.batch.records(limits::KAFKA_PLAIN_BYTES_MAX) else { return };
@@ -96,7 +96,7 @@ pub(super) async fn compact(
     let (mut offset, mut gone) = (0, 0);
     loop {
         let (batches, _) = read(front, topic, part, offset).await?;
-        let Some(behind) = batches.last().map(Kept::next_offset) else { return Ok(gone) };
+        let Some(behind) = batches.last().map(StoredBatch::next_offset) else { return Ok(gone) };
         for kept in batches.iter().filter(|kept| kept.next_offset() < end) {
             let is_needed = |record: &Record| {
                 let time_ms = kept.time_ms(record);

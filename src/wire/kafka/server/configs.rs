@@ -2,7 +2,7 @@
 
 use super::{
     admin,
-    front::KafkaFront,
+    front::KafkaBroker,
     settings::{Settings, TOPIC_SETTINGS},
 };
 use crate::{
@@ -48,12 +48,12 @@ pub(super) fn source(is_own: bool) -> i8 {
 /// The protocol's level that is served: tools take it for the server's version.
 const PROTOCOL_LEVEL: &str = "3.9-IV0";
 
-pub(super) fn describe(front: &KafkaFront, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub(super) fn describe(front: &KafkaBroker, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     let results = request.resources.iter().map(|asked| describe_one(front, asked));
     DescribeConfigsResponse { throttle_time_ms: 0, results: results.collect() }
 }
 
-fn describe_one(front: &KafkaFront, asked: &DescribeConfigsResource) -> DescribeConfigsResult {
+fn describe_one(front: &KafkaBroker, asked: &DescribeConfigsResource) -> DescribeConfigsResult {
     let is_asked =
         |name: &str| asked.configuration_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key == name));
     let mut result = DescribeConfigsResult {
@@ -107,7 +107,7 @@ fn describe_one(front: &KafkaFront, asked: &DescribeConfigsResource) -> Describe
 }
 
 /// What tools look for.
-fn broker_settings(front: &KafkaFront) -> Vec<(&'static str, String)> {
+fn broker_settings(front: &KafkaBroker) -> Vec<(&'static str, String)> {
     let kafka = &front.context.config.kafka;
     vec![
         ("auto.create.topics.enable", kafka.auto_create_topics.to_string()),
@@ -139,12 +139,12 @@ mod operation {
 }
 
 async fn alter_one(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     (kind, name): (i8, &str),
     from_default: bool,
     changes: Vec<Change>,
     only_check: bool,
-) -> Result<(), admin::Refused> {
+) -> Result<(), admin::AdminError> {
     if kind != resource::TOPIC {
         let text = "only settings of topics can be changed; the server's are in its configuration file";
         return Err((ErrorCode::InvalidRequest, text.to_string()));
@@ -175,7 +175,7 @@ async fn alter_one(
     admin::change(front, &topic, topic.partitions, settings).await
 }
 
-fn told(done: Result<(), admin::Refused>) -> (ErrorCode, Option<String>) {
+fn told(done: Result<(), admin::AdminError>) -> (ErrorCode, Option<String>) {
     match done {
         Ok(()) => (ErrorCode::None, None),
         Err((error, text)) => (error, Some(text)),
@@ -183,7 +183,7 @@ fn told(done: Result<(), admin::Refused>) -> (ErrorCode, Option<String>) {
 }
 
 pub(super) async fn alter(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     request: alter_configs::AlterConfigsRequest,
 ) -> alter_configs::AlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
@@ -209,7 +209,7 @@ pub(super) async fn alter(
 }
 
 pub(super) async fn alter_incrementally(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     request: incremental_alter_configs::IncrementalAlterConfigsRequest,
 ) -> incremental_alter_configs::IncrementalAlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
@@ -236,7 +236,7 @@ pub(super) async fn alter_incrementally(
 
 /// One directory stands for the whole store.
 pub(super) async fn log_dirs(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     match sizes(front, request).await {
@@ -253,7 +253,7 @@ pub(super) async fn log_dirs(
 }
 
 async fn sizes(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     request: DescribeLogDirsRequest,
 ) -> Result<Vec<DescribeLogDirsTopic>, CallError> {
     let mut sizes = BTreeMap::new();

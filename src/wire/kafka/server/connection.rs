@@ -3,7 +3,7 @@
 
 use super::{
     dispatch::{self, Session},
-    front::KafkaFront,
+    front::KafkaBroker,
     login::Login,
     login_delay::REFUSED_FOR,
     metadata::Address,
@@ -16,7 +16,7 @@ use crate::{
     ports::{
         client::{Client, discard_rest, read_large_frame},
         disconnect::Disconnect,
-        port::{Place, Reason},
+        port::{ConnectionSlot, Reason},
     },
     wire::kafka::protocol::{Out, read_head},
 };
@@ -45,7 +45,7 @@ const WRITE_BYTES: usize = 256 << 10;
 const LAST_RESPONSES_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
 
 /// What becomes of a request.
-pub(super) enum Due {
+pub(super) enum Disposition {
     /// A whole response, or nothing: the client wants none.
     Now(Out),
     Later(Pin<Box<dyn Future<Output = Out> + Send>>),
@@ -60,10 +60,10 @@ struct Admission {
     _window: OwnedSemaphorePermit,
 }
 
-type PendingResponse = (Due, Option<Admission>);
+type PendingResponse = (Disposition, Option<Admission>);
 
 /// Serves a connection until it ends.
-pub(super) async fn run(client: Client, front: Arc<KafkaFront>) -> io::Result<()> {
+pub(super) async fn run(client: Client, front: Arc<KafkaBroker>) -> io::Result<()> {
     let Client { stream, place, voucher, .. } = client;
     let local = stream.socket().local_addr()?;
     let disconnect = Disconnect::of(&stream);
@@ -131,7 +131,7 @@ fn pause_before_end(due: &Sender<PendingResponse>) {
         Out::default()
     };
     // A writer that has no room for it is not at its end.
-    let _ = due.try_send((Due::Later(Box::pin(pause)), None));
+    let _ = due.try_send((Disposition::Later(Box::pin(pause)), None));
 }
 
 /// Ends between two requests when the front is closed: what has begun gets its response.
@@ -163,7 +163,7 @@ async fn read_requests(
         };
         let Some((frame, mut held)) = next else { return Ok(()) };
         let begun = begin(session, frame, &mut held.memory).await?;
-        let is_last = matches!(begun, Due::Last(_));
+        let is_last = matches!(begun, Disposition::Last(_));
         if due.send((begun, Some(held))).await.is_err() || is_last {
             return Ok(());
         }
@@ -213,7 +213,7 @@ async fn before<T>(login_end: Option<Instant>, read: impl Future<Output = io::Re
 }
 
 /// A request whose head can't be read ends the connection: nobody could be told.
-async fn begin(session: &mut Session, frame: Bytes, memory: &mut Reservation) -> io::Result<Due> {
+async fn begin(session: &mut Session, frame: Bytes, memory: &mut Reservation) -> io::Result<Disposition> {
     if session.login.takes_raw_tokens() {
         return Ok(session.login_token(&frame).await);
     }
@@ -228,7 +228,7 @@ async fn begin(session: &mut Session, frame: Bytes, memory: &mut Reservation) ->
             dispatch::begin(session, head, body, memory).await
         }
         Err(error) => match error.answer() {
-            Some(answer) => Ok(Due::Now(answer)),
+            Some(answer) => Ok(Disposition::Now(answer)),
             None => Err(broken(&error)),
         },
     }
@@ -269,7 +269,7 @@ async fn write_responses(
     mut write: impl AsyncWrite + Unpin,
     mut outgoing: Receiver<PendingResponse>,
     pool: MemoryPool,
-    place: Arc<Place>,
+    place: Arc<ConnectionSlot>,
 ) {
     let (mut out, mut unsent) = (Out::default(), pool.reservation());
     let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
@@ -282,12 +282,12 @@ async fn write_responses(
         let mut is_last = false;
         let (next, held) = next.unzip();
         match next {
-            Some(Due::Now(response)) => out.append(response),
-            Some(Due::Last(response)) => {
+            Some(Disposition::Now(response)) => out.append(response),
+            Some(Disposition::Last(response)) => {
                 out.append(response);
                 is_last = true;
             }
-            Some(Due::Later(response)) => {
+            Some(Disposition::Later(response)) => {
                 // What is due before it does not wait for it.
                 if !flush(&mut write, std::mem::take(&mut out), stall_max).await {
                     return;

@@ -1,23 +1,23 @@
 //! How far consumer groups have come, and how far the topics go: plain facts for whoever shows them. Bounded:
 //! what does not fit is counted. It never knows: who shows them, and how.
 
-use super::{front::KafkaFront, topics::Topic};
+use super::{front::KafkaBroker, topics::Topic};
 use crate::{
-    calls::{CallError, own::Calls},
+    calls::{CallError, own::SystemCalls},
     limits,
-    status::consumer_lag::{Committed, ConsumerLag, End, GroupFacts},
+    status::consumer_lag::{Committed, ConsumerLag, End, GroupStats},
 };
 use std::{collections::BTreeSet, sync::Arc};
 use tollgate_procedures::builtin::groups::{GroupOffset, GroupsOffsets};
 
-impl KafkaFront {
+impl KafkaBroker {
     /// Returns the consumer lag of all existing topics.
     pub(super) async fn lags(&self) -> Result<ConsumerLag, CallError> {
         let (mut committed, mut left_out) = self.committed().await?;
         let mut room = limits::KAFKA_LAGS_MAX;
         cut(&mut committed, &mut room, &mut left_out);
         let members = self.groups.members().into_iter();
-        let mut groups: Vec<_> = members.map(|(group, members)| GroupFacts { group, members }).collect();
+        let mut groups: Vec<_> = members.map(|(group, members)| GroupStats { group, members }).collect();
         cut(&mut groups, &mut room, &mut left_out);
         // Looked at after what groups have read, so that nobody is ahead of them.
         let places = self.places(&committed);
@@ -42,7 +42,7 @@ impl KafkaFront {
 
     /// What groups have read of topics that are there, and how many offsets were not looked at.
     async fn committed(&self) -> Result<(Vec<Committed>, u64), CallError> {
-        let mut calls = Calls::new(&self.context.router);
+        let mut calls = SystemCalls::new(&self.context.router);
         let call = GroupsOffsets { limit: limits::KAFKA_LAGS_MAX as u64 };
         let partitions = 0..self.context.config.partitions;
         let places: Result<Vec<_>, _> =

@@ -4,7 +4,7 @@ use crate::{
     calls::{CallError, own, router::CallRouter},
     config::KafkaConfig,
     os::clock,
-    wire::kafka::groups::{Config, Effect, GroupError, Groups, Identity, JoinError, Joined, Left, Synced},
+    wire::kafka::groups::{Config, Effect, GroupError, Groups, Identity, JoinError, JoinResult, LeaveResult, SyncResult},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ use tollgate_procedures::builtin::groups::{GroupKeep, GroupList, KeptGroup};
 /// unbounded because each group has a bounded number of changes in flight.
 pub(super) struct Coordinator {
     groups: Mutex<Groups>,
-    waiting: Mutex<FxHashMap<u64, oneshot::Sender<Answered>>>,
+    waiting: Mutex<FxHashMap<u64, oneshot::Sender<GroupResponse>>>,
     last_waiter: AtomicU64,
     /// Wakes the timer task when the next deadline moves earlier.
     earlier_deadline: Notify,
@@ -43,11 +43,11 @@ struct Change {
     has_members: bool,
 }
 
-pub(super) enum Answered {
-    Joined(Result<Joined, JoinError>),
-    Synced(Result<Synced, GroupError>),
+pub(super) enum GroupResponse {
+    Joined(Result<JoinResult, JoinError>),
+    Synced(Result<SyncResult, GroupError>),
     Heard(Result<(), GroupError>),
-    Left(Vec<Left>),
+    Left(Vec<LeaveResult>),
 }
 
 /// Returns the monotonic time in milliseconds.
@@ -111,10 +111,10 @@ impl Coordinator {
         }
         for effect in groups.drain() {
             match effect {
-                Effect::Joined { waiter, result } => self.answer(waiter, Answered::Joined(result)),
-                Effect::Synced { waiter, result } => self.answer(waiter, Answered::Synced(result)),
-                Effect::Answer { waiter, result } => self.answer(waiter, Answered::Heard(result)),
-                Effect::Left { waiter, members } => self.answer(waiter, Answered::Left(members)),
+                Effect::Joined { waiter, result } => self.answer(waiter, GroupResponse::Joined(result)),
+                Effect::Synced { waiter, result } => self.answer(waiter, GroupResponse::Synced(result)),
+                Effect::Answer { waiter, result } => self.answer(waiter, GroupResponse::Heard(result)),
+                Effect::Left { waiter, members } => self.answer(waiter, GroupResponse::Left(members)),
                 Effect::Persist { group, change: number, state, has_members } => {
                     // The task that keeps them ends with the server: then nobody waits.
                     let _ = self.changes.send(Change { group, number, state, has_members });
@@ -124,7 +124,7 @@ impl Coordinator {
         result
     }
 
-    fn answer(&self, waiter: u64, answered: Answered) {
+    fn answer(&self, waiter: u64, answered: GroupResponse) {
         if let Some(sender) = self.waiting.lock().remove(&waiter) {
             // Whoever waited may have gone.
             let _ = sender.send(answered);
@@ -132,7 +132,7 @@ impl Coordinator {
     }
 
     /// Runs an operation and waits for its response.
-    pub(super) async fn wait(&self, what: impl FnOnce(&mut Groups, u64)) -> Option<Answered> {
+    pub(super) async fn wait(&self, what: impl FnOnce(&mut Groups, u64)) -> Option<GroupResponse> {
         let waiter = self.last_waiter.fetch_add(1, Ordering::Relaxed);
         let (sender, answered) = oneshot::channel();
         self.waiting.lock().insert(waiter, sender);

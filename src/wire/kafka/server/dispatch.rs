@@ -2,9 +2,9 @@
 
 use super::{
     access, admin, configs,
-    connection::Due,
+    connection::Disposition,
     fetch,
-    front::KafkaFront,
+    front::KafkaBroker,
     groups,
     login::Login,
     metadata::{self, Address},
@@ -14,7 +14,7 @@ use crate::{
     limits,
     memory_pool::Reservation,
     offload,
-    ports::{disconnect::Disconnect, port::Place},
+    ports::{disconnect::Disconnect, port::ConnectionSlot},
     security::Caller,
     wire::kafka::protocol::{
         ApiKey, ErrorCode, Out, Reader, Request, RequestHead, Response,
@@ -31,10 +31,10 @@ use std::{io, sync::Arc};
 
 /// One connection's own.
 pub(super) struct Session {
-    pub(super) front: Arc<KafkaFront>,
+    pub(super) front: Arc<KafkaBroker>,
     /// What the client is told of where this node is.
     pub(super) address: Address,
-    pub(super) place: Arc<Place>,
+    pub(super) place: Arc<ConnectionSlot>,
     pub(super) disconnect: Disconnect,
     pub(super) login: Login,
     pub(super) caller: Caller,
@@ -49,7 +49,7 @@ pub(super) async fn begin(
     head: RequestHead,
     body: Reader,
     memory: &mut Reservation,
-) -> io::Result<Due> {
+) -> io::Result<Disposition> {
     let broken = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
     session.caller.refresh();
     if !session.login.allows(head.api) || !session.caller.is_admitted() && !Login::precedes(head.api) {
@@ -64,20 +64,20 @@ pub(super) async fn begin(
     let (request, is_large) = decode(head.api, &body, memory).await?;
     Ok(match request {
         Request::SaslHandshake(request) => {
-            Due::Now(written(&head, session.handshake(&request, head.version).into())?)
+            Disposition::Now(written(&head, session.handshake(&request, head.version).into())?)
         }
         Request::SaslAuthenticate(request) => {
             let response = session.authenticate(&request).await;
             let is_refused = response.error.is_error();
             let response = written(&head, response.into())?;
-            if is_refused { Due::Last(response) } else { Due::Now(response) }
+            if is_refused { Disposition::Last(response) } else { Disposition::Now(response) }
         }
         Request::Produce(request) => {
             session.is_producer |= request.acks != 0;
             let produced =
                 offload::when(is_large, Box::pin(produce::start(&session.front, &session.caller, request)))
                     .await;
-            Due::Later(Box::pin(offload::when(is_large, async move {
+            Disposition::Later(Box::pin(offload::when(is_large, async move {
                 match produced.response().await {
                     Some(response) => written_or_none(&head, response.into()),
                     None => Out::default(),
@@ -103,7 +103,7 @@ pub(super) async fn begin(
                 };
                 written_or_none(&head, response)
             });
-            Due::Later(Box::pin(async move {
+            Disposition::Later(Box::pin(async move {
                 tokio::select! {
                     biased;
                     response = offload::when(is_large || scans_state(api), respond) => response,
@@ -173,7 +173,7 @@ fn written_or_none(head: &RequestHead, response: Response) -> Out {
 }
 
 async fn answer(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     address: &Address,
     caller: &Caller,
     head: &RequestHead,
@@ -234,7 +234,7 @@ async fn answer(
     }
 }
 
-async fn init_producer_id(front: &KafkaFront, request: InitProducerIdRequest) -> InitProducerIdResponse {
+async fn init_producer_id(front: &KafkaBroker, request: InitProducerIdRequest) -> InitProducerIdResponse {
     let failed = |error| InitProducerIdResponse { error, producer_epoch: -1, ..Default::default() };
     if request.transactional_id.is_some() {
         return failed(ErrorCode::TransactionalIdAuthorizationFailed);

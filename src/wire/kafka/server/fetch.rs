@@ -3,8 +3,8 @@
 
 use super::{
     access,
-    batch_cache::Piece,
-    front::{KafkaFront, LEADER_EPOCH},
+    batch_cache::CachedBatch,
+    front::{KafkaBroker, LEADER_EPOCH},
     schemas,
     settings::BATCH_BYTES_MAX,
     topics::{Content, StreamTopic, Topic},
@@ -12,8 +12,8 @@ use super::{
 use crate::{
     calls::{
         CallError,
-        own::{Answers, Calls, Place},
-        router::Refusal,
+        own::{CallResults, SystemCalls, CallHandle},
+        router::AdmissionError,
         stream_read,
     },
     limits,
@@ -48,7 +48,7 @@ const UNKNOWN_END: i64 = -1;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// One partition that is asked for, and what is known of the answer.
-struct Wanted {
+struct PartitionFetch {
     topic: Option<Arc<Topic>>,
     /// For a reader who may not see the stream's personal columns. His batches are his own: others get none
     /// of them, and he none of theirs.
@@ -59,7 +59,7 @@ struct Wanted {
 
 /// Answers a request. `wants_ids`: topics are asked for by id.
 pub(super) async fn answer(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     caller: &Caller,
     request: FetchRequest,
     version: i16,
@@ -115,7 +115,7 @@ fn grown(topic: &Topic) -> Notified<'_> {
     }
 }
 
-fn look_up(front: &KafkaFront, caller: &Caller, request: &FetchRequest, wants_ids: bool) -> Vec<Wanted> {
+fn look_up(front: &KafkaBroker, caller: &Caller, request: &FetchRequest, wants_ids: bool) -> Vec<PartitionFetch> {
     let mut wanted = Vec::new();
     for asked in &request.topics {
         let topic =
@@ -132,7 +132,7 @@ fn look_up(front: &KafkaFront, caller: &Caller, request: &FetchRequest, wants_id
                 Some(_) => None,
             };
             let answer = error.map(|error| failed(part.partition, error));
-            wanted.push(Wanted { topic: topic.clone(), mask: mask.clone(), request: part.clone(), answer });
+            wanted.push(PartitionFetch { topic: topic.clone(), mask: mask.clone(), request: part.clone(), answer });
         }
     }
     wanted
@@ -142,7 +142,7 @@ fn failed(partition_index: i32, error: ErrorCode) -> PartitionData {
     PartitionData { partition_index, error, high_watermark: UNKNOWN_END, ..PartitionData::default() }
 }
 
-fn distinct(wanted: &[Wanted]) -> Vec<Arc<Topic>> {
+fn distinct(wanted: &[PartitionFetch]) -> Vec<Arc<Topic>> {
     let mut topics: Vec<Arc<Topic>> = Vec::new();
     for topic in wanted.iter().filter(|wanted| wanted.answer.is_none()).filter_map(|w| w.topic.as_ref()) {
         if !topics.iter().any(|known| Arc::ptr_eq(known, topic)) {
@@ -153,7 +153,7 @@ fn distinct(wanted: &[Wanted]) -> Vec<Arc<Topic>> {
 }
 
 /// Bytes of records, and whether there is something that waiting does not change.
-fn weigh(wanted: &[Wanted]) -> (usize, bool) {
+fn weigh(wanted: &[PartitionFetch]) -> (usize, bool) {
     let answers = || wanted.iter().filter_map(|wanted| wanted.answer.as_ref());
     let bytes = answers().map(bytes_of).sum();
     (bytes, answers().any(|answer| answer.error.is_error()))
@@ -170,14 +170,14 @@ struct Budget {
 }
 
 /// Where the records of a partition come from.
-enum Reading {
+enum RecordSource {
     Rows(stream_read::Pending),
-    Log(Place<LogPage>),
+    Log(CallHandle<LogPage>),
 }
 
 /// Reads what there is, up to so many bytes but something of one partition at least. In rounds: what many
 /// partitions could have is not known before they are asked, and mostly little.
-async fn read(front: &Arc<KafkaFront>, wanted: &mut [Wanted], bytes_max: i32, memory: &mut Reservation) {
+async fn read(front: &Arc<KafkaBroker>, wanted: &mut [PartitionFetch], bytes_max: i32, memory: &mut Reservation) {
     let bytes = (bytes_max.max(0) as usize).min(limits::KAFKA_FETCH_BYTES_MAX);
     let mut budget = Budget { bytes, to_encode: ENCODED_BYTES_MAX };
     // A client that always asks in the same order must not starve its last partitions.
@@ -192,7 +192,7 @@ async fn read(front: &Arc<KafkaFront>, wanted: &mut [Wanted], bytes_max: i32, me
     }
     let mut order = order.into_iter().peekable();
     while order.peek().is_some() && (is_first || budget.bytes > 0) {
-        let mut calls = Calls::new(&front.context.router);
+        let mut calls = SystemCalls::new(&front.context.router);
         let (mut readings, mut promised) = (Vec::new(), 0);
         while let Some(at) = order.next_if(|_| is_first || promised < budget.bytes) {
             is_first = false;
@@ -212,7 +212,7 @@ async fn read(front: &Arc<KafkaFront>, wanted: &mut [Wanted], bytes_max: i32, me
 }
 
 /// Whether there is nothing to read: it was answered, or all is read.
-fn at_end(front: &KafkaFront, one: &mut Wanted) -> bool {
+fn at_end(front: &KafkaBroker, one: &mut PartitionFetch) -> bool {
     if one.answer.is_none() {
         let topic = one.topic.as_ref().expect("a topic that is not there was answered");
         let (part, offset) = (one.request.partition, one.request.fetch_offset);
@@ -224,11 +224,11 @@ fn at_end(front: &KafkaFront, one: &mut Wanted) -> bool {
 
 /// Answers what was encoded before, or begins to read: how many bytes it may be, then.
 async fn start(
-    front: &Arc<KafkaFront>,
-    one: &mut Wanted,
-    calls: &mut Calls<'_>,
+    front: &Arc<KafkaBroker>,
+    one: &mut PartitionFetch,
+    calls: &mut SystemCalls<'_>,
     budget: &mut Budget,
-) -> Option<(Reading, usize)> {
+) -> Option<(RecordSource, usize)> {
     let topic = one.topic.clone().expect("a topic that is not there was answered");
     let (part, offset) = (one.request.partition, one.request.fetch_offset);
     let room = (one.request.partition_max_bytes.max(0) as usize).min(PART_BYTES_MAX).min(budget.bytes);
@@ -247,12 +247,12 @@ async fn start(
                 return None;
             }
             let room = room.min(ENCODED_BYTES_MAX);
-            (start_slice(front, stream, &one.request, room).map(Reading::Rows), room)
+            (start_slice(front, stream, &one.request, room).map(RecordSource::Rows), room)
         }
         _ => {
             let added = calls.add(Some(front.home(part)), &topic.log_read(part, offset, room));
             // A read returns at least one batch, however few bytes were requested.
-            (added.map(Reading::Log), room.max(BATCH_BYTES_MAX))
+            (added.map(RecordSource::Log), room.max(BATCH_BYTES_MAX))
         }
     };
     match reading {
@@ -266,28 +266,28 @@ async fn start(
 
 /// Waits for what was begun.
 async fn finish(
-    front: &Arc<KafkaFront>,
-    wanted: &mut [Wanted],
-    calls: Calls<'_>,
-    readings: Vec<(usize, Reading)>,
+    front: &Arc<KafkaBroker>,
+    wanted: &mut [PartitionFetch],
+    calls: SystemCalls<'_>,
+    readings: Vec<(usize, RecordSource)>,
     budget: &mut Budget,
 ) {
     let mut answers = match calls.is_empty() {
-        true => Ok(Answers::default()),
+        true => Ok(CallResults::default()),
         false => calls.run().await,
     };
     for (at, reading) in readings {
         let one = &mut wanted[at];
         let Some(topic) = &one.topic else { unreachable!("it is read") };
         let read = match reading {
-            Reading::Rows(pending) => match pending.slice().await {
+            RecordSource::Rows(pending) => match pending.slice().await {
                 Ok(slice) => {
                     let Content::Stream(stream) = &topic.content else { unreachable!("its rows are read") };
                     Ok(rows(front, stream, one, &slice, &mut budget.to_encode).await)
                 }
                 Err(refusal) => Err(CallError::from(refusal)),
             },
-            Reading::Log(place) => match &mut answers {
+            RecordSource::Log(place) => match &mut answers {
                 Ok(answers) => answers.take(place).map(|page| log(&one.request, page)),
                 Err(refusal) => Err(refusal.clone().into()),
             },
@@ -317,7 +317,7 @@ fn there(partition_index: i32, end: i64, records: Vec<Bytes>) -> PartitionData {
 
 /// Batches that were encoded before, one behind the other from an offset on.
 fn encoded(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     stream: &StreamTopic,
     part: i32,
     mut offset: i64,
@@ -336,17 +336,17 @@ fn encoded(
 }
 
 fn start_slice(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     stream: &StreamTopic,
     request: &FetchPartition,
     bytes: usize,
-) -> Result<stream_read::Pending, Refusal> {
+) -> Result<stream_read::Pending, AdmissionError> {
     let (stream, partition) = (stream.table, front.home(request.partition));
     // An offset below zero is behind what is kept, and told so.
     let from = request.fetch_offset.max(0) as u64;
     stream_read::start(
         &front.context.executors,
-        stream_read::Wanted { stream, partition, from, bytes },
+        stream_read::SliceRange { stream, partition, from, bytes },
         RunOn::NetThread,
     )
 }
@@ -373,9 +373,9 @@ fn log(request: &FetchPartition, page: LogPage) -> PartitionData {
 /// Rows of a stream as batches, which are kept for the next reader; as many as may still be encoded for this
 /// answer.
 async fn rows(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     stream: &StreamTopic,
-    Wanted { request, mask, .. }: &Wanted,
+    PartitionFetch { request, mask, .. }: &PartitionFetch,
     slice: &StreamSlice,
     to_encode: &mut usize,
 ) -> PartitionData {
@@ -414,7 +414,7 @@ async fn rows(
             let next_offset = base_offset + i64::from(full.count());
             let mut batch = full.finish(Compression::None, None).expect("nothing is compressed");
             place(&mut batch, base_offset, LEADER_EPOCH);
-            let piece = Piece { next_offset, batch: batch.into() };
+            let piece = CachedBatch { next_offset, batch: batch.into() };
             if mask.is_none() {
                 front.encoded.put((stream.serial, request.partition), base_offset, piece.clone());
             }
@@ -433,7 +433,7 @@ fn turns(to_encode: usize) -> usize {
     (ENCODED_BYTES_MAX - to_encode) / BATCH_BYTES
 }
 
-fn response(request: FetchRequest, wanted: Vec<Wanted>) -> FetchResponse {
+fn response(request: FetchRequest, wanted: Vec<PartitionFetch>) -> FetchResponse {
     let mut wanted = wanted.into_iter();
     let responses = request.topics.into_iter().map(|topic| FetchableTopicResponse {
         topic: topic.topic,

@@ -2,14 +2,14 @@
 
 use super::{
     KafkaContext,
-    batch_cache::Encoded,
+    batch_cache::BatchCache,
     coordinator::Coordinator,
-    login_delay::Refusals,
+    login_delay::RecentFailures,
     removal::Removals,
     settings::Settings,
     topics::{Content, Topic, Topics},
 };
-use crate::calls::{CallError, own, schema_change::SchemaUser};
+use crate::calls::{CallError, own, schema_change::SchemaDependent};
 use anyhow::Context;
 use parking_lot::Mutex;
 use std::{
@@ -27,12 +27,12 @@ use tollgate_procedures::{
 use tollgate_schema::catalog::TableId;
 
 /// The state that every Kafka connection of the node works on.
-pub(crate) struct KafkaFront {
+pub(crate) struct KafkaBroker {
     pub(super) context: Arc<KafkaContext>,
     pub(super) topics: Topics,
     pub(super) groups: Coordinator,
-    pub(super) encoded: Encoded,
-    pub(super) refusals: Refusals,
+    pub(super) encoded: BatchCache,
+    pub(super) refusals: RecentFailures,
     /// Producer ids that were taken and not given out.
     producer_ids: Mutex<Range<i64>>,
     /// One topic is made or changed at a time.
@@ -49,14 +49,14 @@ pub(super) const LEADER_EPOCH: i32 = 0;
 /// Producer ids taken at a time.
 const PRODUCER_IDS_AT_ONCE: i64 = 1000;
 
-impl KafkaFront {
+impl KafkaBroker {
     /// Kafka's number of this node.
     pub(super) fn node_id(&self) -> i32 {
         self.context.identity.member as i32
     }
 
     /// Knows what is declared, and reads what was made before.
-    pub(crate) async fn open(context: Arc<KafkaContext>) -> anyhow::Result<Arc<KafkaFront>> {
+    pub(crate) async fn open(context: Arc<KafkaContext>) -> anyhow::Result<Arc<KafkaBroker>> {
         let (config, registry) = (&context.config, context.router.registry());
         let topics = Topics::new(context.high_watermarks.clone());
         topics.declare(&registry, &context.data_config.get().topics, config.partitions)?;
@@ -66,12 +66,12 @@ impl KafkaFront {
             exported.filter_map(|name| catalog.find(name)).map(|id| catalog.table(id).name.as_str());
         topics.add_export_errors(exported, context.config.partitions);
         let groups = Coordinator::new(&context.config.kafka);
-        let front = KafkaFront {
+        let front = KafkaBroker {
             context,
             topics,
             groups,
-            encoded: Encoded::default(),
-            refusals: Refusals::default(),
+            encoded: BatchCache::default(),
+            refusals: RecentFailures::default(),
 
             producer_ids: Mutex::new(0..0),
             changing: tokio::sync::Mutex::default(),
@@ -83,7 +83,7 @@ impl KafkaFront {
         front.load_topics().await.context("the topics could not be read")?;
         front.groups.load(&front.context.router).await.context("the consumer groups could not be read")?;
         let front = Arc::new(front);
-        let user: Weak<dyn SchemaUser> = Arc::downgrade(&(front.clone() as Arc<dyn SchemaUser>));
+        let user: Weak<dyn SchemaDependent> = Arc::downgrade(&(front.clone() as Arc<dyn SchemaDependent>));
         front.context.schema_changes.tell(user);
         Ok(front)
     }
@@ -158,7 +158,7 @@ impl KafkaFront {
 }
 
 /// Its topics are made of streams and procedures.
-impl SchemaUser for KafkaFront {
+impl SchemaDependent for KafkaBroker {
     fn check(&self, registry: &Registry) -> Result<(), String> {
         let config = &self.context.config;
         let checked = self.topics.check(registry, &self.context.data_config.get().topics, config.partitions);

@@ -2,7 +2,7 @@
 //! `offsets_retention_minutes`); then it goes, and the group with it. Of offsets that somebody keeps without
 //! being a member, each goes so long after it was committed.
 
-use super::front::KafkaFront;
+use super::front::KafkaBroker;
 use crate::{
     calls::{CallError, own},
     limits,
@@ -22,7 +22,7 @@ const JOINING: Duration = Duration::from_millis(limits::GROUP_JOIN_MAX_MS);
 
 impl GroupRetention {
     /// Forgets what is too old, of some groups.
-    pub(super) async fn look(&mut self, front: &Arc<KafkaFront>) -> Result<(), CallError> {
+    pub(super) async fn look(&mut self, front: &Arc<KafkaBroker>) -> Result<(), CallError> {
         self.after.resize(usize::from(front.context.config.partitions), String::new());
         let minutes = front.context.config.kafka.offsets_retention_minutes;
         let kept = Duration::from_secs(60 * u64::from(minutes)) + JOINING;

@@ -1,18 +1,18 @@
 //! Handlers of consumer group requests, and storage of committed offsets.
 
 use super::{
-    coordinator::{Answered, now_ms},
-    front::KafkaFront,
+    coordinator::{GroupResponse, now_ms},
+    front::KafkaBroker,
     metadata::{GROUP_OPERATIONS, deduplicate, operations},
 };
 use crate::{
     calls::{
         CallError,
-        own::{self, Calls},
+        own::{self, SystemCalls},
     },
     os::clock,
     wire::kafka::{
-        groups::{GroupError, Identity, JoinGroup, Leaving, SyncGroup, limits::MEMBERS_MAX},
+        groups::{GroupError, Identity, JoinGroup, LeavingMember, SyncGroup, limits::MEMBERS_MAX},
         protocol::{
             ErrorCode,
             delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse},
@@ -37,12 +37,12 @@ pub(super) fn code(error: GroupError) -> ErrorCode {
 }
 
 /// Copies bytes that a group retains, so that they do not keep their whole frame alive, and charges the copy.
-fn retain(front: &KafkaFront, bytes: &[u8]) -> Bytes {
+fn retain(front: &KafkaBroker, bytes: &[u8]) -> Bytes {
     front.context.memory_pool.force_reserve(bytes.len()).attach(Bytes::copy_from_slice(bytes))
 }
 
 pub(super) async fn join(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     request: JoinGroupRequest,
     version: i16,
     client: (&str, String),
@@ -78,8 +78,8 @@ pub(super) async fn join(
     let now_ms = now_ms();
     let answered = front.groups.wait(|groups, waiter| groups.join(join, suffix, waiter, now_ms)).await;
     let joined = match answered {
-        Some(Answered::Joined(Ok(joined))) => joined,
-        Some(Answered::Joined(Err(refused))) => return failed(code(refused.error), refused.member_id),
+        Some(GroupResponse::Joined(Ok(joined))) => joined,
+        Some(GroupResponse::Joined(Err(refused))) => return failed(code(refused.error), refused.member_id),
         _ => return failed(ErrorCode::CoordinatorNotAvailable, member_id),
     };
     let members = joined.members.into_iter().map(|member| JoinGroupResponseMember {
@@ -99,7 +99,7 @@ pub(super) async fn join(
     }
 }
 
-pub(super) async fn sync(front: &KafkaFront, request: SyncGroupRequest) -> SyncGroupResponse {
+pub(super) async fn sync(front: &KafkaBroker, request: SyncGroupRequest) -> SyncGroupResponse {
     let sync = SyncGroup {
         group: request.group_id,
         generation: request.generation_id,
@@ -115,20 +115,20 @@ pub(super) async fn sync(front: &KafkaFront, request: SyncGroupRequest) -> SyncG
     };
     let now_ms = now_ms();
     match front.groups.wait(|groups, waiter| groups.sync(sync, waiter, now_ms)).await {
-        Some(Answered::Synced(Ok(synced))) => SyncGroupResponse {
+        Some(GroupResponse::Synced(Ok(synced))) => SyncGroupResponse {
             protocol_type: Some(synced.protocol_type),
             protocol_name: Some(synced.protocol_name),
             assignment: synced.assignment,
             ..SyncGroupResponse::default()
         },
-        Some(Answered::Synced(Err(error))) => {
+        Some(GroupResponse::Synced(Err(error))) => {
             SyncGroupResponse { error: code(error), ..SyncGroupResponse::default() }
         }
         _ => SyncGroupResponse { error: ErrorCode::CoordinatorNotAvailable, ..SyncGroupResponse::default() },
     }
 }
 
-pub(super) async fn heartbeat(front: &KafkaFront, request: HeartbeatRequest) -> HeartbeatResponse {
+pub(super) async fn heartbeat(front: &KafkaBroker, request: HeartbeatRequest) -> HeartbeatResponse {
     let identity = Identity {
         group: request.group_id,
         generation: request.generation_id,
@@ -137,15 +137,15 @@ pub(super) async fn heartbeat(front: &KafkaFront, request: HeartbeatRequest) -> 
     };
     let now_ms = now_ms();
     let error = match front.groups.wait(|groups, waiter| groups.heartbeat(&identity, waiter, now_ms)).await {
-        Some(Answered::Heard(Ok(()))) => ErrorCode::None,
-        Some(Answered::Heard(Err(error))) => code(error),
+        Some(GroupResponse::Heard(Ok(()))) => ErrorCode::None,
+        Some(GroupResponse::Heard(Err(error))) => code(error),
         _ => ErrorCode::CoordinatorNotAvailable,
     };
     HeartbeatResponse { throttle_time_ms: 0, error }
 }
 
 pub(super) async fn leave(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     mut request: LeaveGroupRequest,
     version: i16,
 ) -> LeaveGroupResponse {
@@ -155,10 +155,10 @@ pub(super) async fn leave(
         return LeaveGroupResponse { error: ErrorCode::InvalidRequest, ..LeaveGroupResponse::default() };
     }
     let leaving = leaving
-        .map(|member| Leaving { member_id: member.member_id, instance_id: member.group_instance_id })
+        .map(|member| LeavingMember { member_id: member.member_id, instance_id: member.group_instance_id })
         .collect();
     let left = match front.groups.wait(|groups, waiter| groups.leave(&group, leaving, waiter, now_ms)).await {
-        Some(Answered::Left(left)) => left,
+        Some(GroupResponse::Left(left)) => left,
         _ => {
             let error = ErrorCode::CoordinatorNotAvailable;
             return LeaveGroupResponse { error, ..LeaveGroupResponse::default() };
@@ -172,7 +172,7 @@ pub(super) async fn leave(
     LeaveGroupResponse::new(version, members.collect())
 }
 
-pub(super) fn list(front: &KafkaFront, request: &ListGroupsRequest) -> ListGroupsResponse {
+pub(super) fn list(front: &KafkaBroker, request: &ListGroupsRequest) -> ListGroupsResponse {
     const CLASSIC: &str = "classic";
     let listed = front.groups.ask(|groups| groups.list());
     let mut groups: Vec<ListedGroup> = listed
@@ -204,7 +204,7 @@ pub(super) fn list(front: &KafkaFront, request: &ListGroupsRequest) -> ListGroup
     ListGroupsResponse { throttle_time_ms: 0, error: ErrorCode::None, groups }
 }
 
-pub(super) fn describe(front: &KafkaFront, mut request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+pub(super) fn describe(front: &KafkaBroker, mut request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     deduplicate(&mut request.groups, String::clone);
     let authorized_operations = operations(request.include_authorized_operations, GROUP_OPERATIONS);
     let describe = |group_id: String| {
@@ -235,7 +235,7 @@ pub(super) fn describe(front: &KafkaFront, mut request: DescribeGroupsRequest) -
     DescribeGroupsResponse { throttle_time_ms: 0, groups: request.groups.into_iter().map(describe).collect() }
 }
 
-pub(super) async fn delete(front: &KafkaFront, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub(super) async fn delete(front: &KafkaBroker, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group_id in request.groups_names {
         let error = match delete_one(front, &group_id).await {
@@ -247,7 +247,7 @@ pub(super) async fn delete(front: &KafkaFront, request: DeleteGroupsRequest) -> 
     DeleteGroupsResponse { throttle_time_ms: 0, results }
 }
 
-async fn delete_one(front: &KafkaFront, group: &str) -> Result<(), ErrorCode> {
+async fn delete_one(front: &KafkaBroker, group: &str) -> Result<(), ErrorCode> {
     let (has_offsets, last_commit) =
         (front.groups.with_offsets.lock().contains_key(group), front.groups.last_commit());
     match front.groups.ask(|groups| groups.delete(group)) {
@@ -262,17 +262,17 @@ async fn delete_one(front: &KafkaFront, group: &str) -> Result<(), ErrorCode> {
 }
 
 /// All that is kept of what a group has read.
-pub(super) async fn offsets(front: &KafkaFront, group: &str) -> Result<Vec<CommittedOffset>, CallError> {
+pub(super) async fn offsets(front: &KafkaBroker, group: &str) -> Result<Vec<CommittedOffset>, CallError> {
     own::call(&front.context.router, None, GroupOffsets { group: group.to_string() }).await
 }
 
 /// Keeps what a group has read, all of it or an error.
 pub(super) async fn commit(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     group: &str,
     read: Vec<CommittedOffset>,
 ) -> Result<(), CallError> {
-    let mut calls = Calls::new(&front.context.router);
+    let mut calls = SystemCalls::new(&front.context.router);
     let commit = |read| GroupCommit { group: group.to_string(), read };
     let places: Result<Vec<_>, _> = read.into_iter().map(|read| calls.add(None, &commit(read))).collect();
     let (places, mut answers) = (places?, calls.run().await?);

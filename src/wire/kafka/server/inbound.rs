@@ -2,14 +2,14 @@
 //! topic its producer chose.
 
 use super::{
-    front::KafkaFront,
-    produce::Refused,
+    front::KafkaBroker,
+    produce::ProduceError,
     produce_budget::ProduceBudget,
     topics::{ProcedureTopic, Topic},
 };
 use crate::{
     calls::{
-        own::{Calls, Place},
+        own::{SystemCalls, CallHandle},
         router::CallRouter,
     },
     format::{DecodeError, Decoder},
@@ -19,14 +19,14 @@ use crate::{
 use std::{collections::BTreeSet, sync::Arc};
 use tollgate_engine::{
     call::{Call, PartitionId, Target},
-    ingest_batch::{self, Head, IngestCall, IngestRecord, IngestWriter},
+    ingest_batch::{self, IngestHeader, IngestCall, IngestRecord, IngestWriter},
     records::{Batch, Records},
 };
 use tollgate_procedures::{
     Kind, Procedure,
     builtin::logs::Appended,
     parameter::ParameterError,
-    registry::Registered,
+    registry::RegisteredProcedure,
     rules::{
         OnError, Policy, answer,
         message::{self, MessageError},
@@ -42,7 +42,7 @@ const KEYLESS_MAX: usize = 150_000;
 
 /// A batch for a topic that runs a procedure.
 pub(super) struct Inbound<'a> {
-    pub(super) front: &'a Arc<KafkaFront>,
+    pub(super) front: &'a Arc<KafkaBroker>,
     pub(super) topic: &'a Topic,
     pub(super) procedure: &'a ProcedureTopic,
     pub(super) part: i32,
@@ -55,7 +55,7 @@ pub(super) struct Inbound<'a> {
 /// What became of a batch's records.
 pub(super) enum Added {
     /// The calls that they became, and which of them gives the batch its offset.
-    Calls { places: Vec<Place<Appended>>, offset_from: usize },
+    Calls { places: Vec<CallHandle<Appended>>, offset_from: usize },
     /// Nothing: these schemas have to be learned first.
     UnknownSchemas(BTreeSet<u32>),
 }
@@ -65,7 +65,7 @@ type Event = (PartitionId, Vec<u8>);
 
 /// A batch's records by where they run: an ingest batch for each partition, or one for all together.
 struct IngestBatches<'a> {
-    head: Head<'a>,
+    head: IngestHeader<'a>,
     /// `None`: nothing has to go there so far.
     writers: Vec<(Target, Option<IngestWriter>)>,
     /// Bytes written since memory was last reserved.
@@ -73,7 +73,7 @@ struct IngestBatches<'a> {
 }
 
 impl<'a> IngestBatches<'a> {
-    fn new(head: Head<'a>, kind: Kind, partitions: u16) -> IngestBatches<'a> {
+    fn new(head: IngestHeader<'a>, kind: Kind, partitions: u16) -> IngestBatches<'a> {
         let of_partition = |partition| {
             // Each partition must see each batch of a producer that numbers them, or it could not tell a gap.
             let is_needed = head.producer >= 0 || partition == head.home;
@@ -100,7 +100,7 @@ impl<'a> IngestBatches<'a> {
     }
 
     /// Reserves memory for the records written so far, and for their copy in the request's calls.
-    async fn reserve(&mut self, budget: &mut ProduceBudget) -> Result<(), Refused> {
+    async fn reserve(&mut self, budget: &mut ProduceBudget) -> Result<(), ProduceError> {
         budget.reserve(2 * std::mem::take(&mut self.unreserved_bytes)).await
     }
 }
@@ -108,7 +108,7 @@ impl<'a> IngestBatches<'a> {
 /// What is kept as it came is what consumers get: the records must be there, as many as the batch says. A
 /// compacted topic takes only records with a key; those without one are named, so that a producer can send
 /// the others again.
-pub(super) fn check_records(mut all: Records, compacts: bool) -> Result<(), Refused> {
+pub(super) fn check_records(mut all: Records, compacts: bool) -> Result<(), ProduceError> {
     const TEXT: &str = "a compacted topic takes no record without a key";
     let mut records = Vec::new();
     while let Some(record) = all.next_ref() {
@@ -120,16 +120,16 @@ pub(super) fn check_records(mut all: Records, compacts: bool) -> Result<(), Refu
     if records.is_empty() {
         return Ok(());
     }
-    Err(Refused { records, ..Refused::new(ErrorCode::InvalidRecord, TEXT) })
+    Err(ProduceError { records, ..ProduceError::new(ErrorCode::InvalidRecord, TEXT) })
 }
 
 impl Inbound<'_> {
     /// Makes calls of the batch's records.
     pub(super) async fn add_to(
         &self,
-        calls: &mut Calls<'_>,
+        calls: &mut SystemCalls<'_>,
         budget: &mut ProduceBudget,
-    ) -> Result<Added, Refused> {
+    ) -> Result<Added, ProduceError> {
         let (context, home) = (&self.front.context, self.front.home(self.part));
         let registry = context.router.registry();
         let registered = registry.get(self.procedure.procedure);
@@ -155,10 +155,10 @@ impl Inbound<'_> {
         Ok(Added::Calls { places, offset_from })
     }
 
-    fn head(&self, home: PartitionId) -> Head<'_> {
+    fn head(&self, home: PartitionId) -> IngestHeader<'_> {
         let head = &self.batch.head;
         let takes_dead = self.procedure.on_error != OnError::Skip;
-        Head {
+        IngestHeader {
             topic: self.topic.number(),
             part: self.part,
             producer: head.producer_id,
@@ -180,7 +180,7 @@ impl Inbound<'_> {
         batches: &mut IngestBatches<'_>,
         records_before: u32,
         budget: &mut ProduceBudget,
-    ) -> Result<BTreeSet<u32>, Refused> {
+    ) -> Result<BTreeSet<u32>, ProduceError> {
         let mut refused: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
         let has_tokens = reader.translating_policy.is_some_and(Policy::has_tokens);
@@ -252,7 +252,7 @@ impl Inbound<'_> {
             return Ok(unknown_schemas);
         }
         let text = format!("nothing of the batch was done, for a record can't be read: {}", refused[0].1);
-        Err(Refused { records: refused, ..Refused::new(ErrorCode::InvalidRecord, text) })
+        Err(ProduceError { records: refused, ..ProduceError::new(ErrorCode::InvalidRecord, text) })
     }
 }
 
@@ -271,12 +271,12 @@ impl<'a> RecordReader<'a> {
     fn new(
         router: &'a CallRouter,
         topic: &'a ProcedureTopic,
-        registered: &'a Registered,
-    ) -> Result<RecordReader<'a>, Refused> {
+        registered: &'a RegisteredProcedure,
+    ) -> Result<RecordReader<'a>, ProduceError> {
         // A procedure that a deployment has just replaced has none, and its batch is refused.
         let policy = registered.policy.as_deref().or(topic.policy.as_deref());
         if policy.is_some_and(Policy::has_tokens) && router.token_key().is_none() {
-            return Err(Refused::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
+            return Err(ProduceError::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
         }
         let translating_policy = policy.filter(|policy| {
             policy.has_tokens()

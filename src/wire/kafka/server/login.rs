@@ -1,13 +1,13 @@
 //! Who sends requests: clients log in first, unless the node is open or their certificate names a user. A
 //! client that did not may ask for versions, choose a mechanism and log in, nothing else.
 
-use super::{connection::Due, dispatch::Session};
+use super::{connection::Disposition, dispatch::Session};
 use crate::{
     limits,
     os::clock,
-    ports::{client::Voucher, port::Reason},
+    ports::{client::ClientIdentity, port::Reason},
     security::{
-        Caller, LoginRefusal, Origin, Security,
+        Caller, LoginError, Origin, Security,
         sasl::{Exchange, Mechanism, SaslError, Step},
     },
     wire::kafka::protocol::{
@@ -35,7 +35,7 @@ pub(super) enum Login {
 }
 
 impl Login {
-    pub(super) fn new(security: &Arc<Security>, voucher: &Voucher) -> (Login, Caller) {
+    pub(super) fn new(security: &Arc<Security>, voucher: &ClientIdentity) -> (Login, Caller) {
         let origin = Origin::new("kafka", voucher.address.ip());
         let user = voucher.user.as_ref().filter(|name| security.accounts().users.contains_key(*name));
         let certified = user.and_then(|name| security.log_in_vouched(name, voucher.user_id, origin).ok());
@@ -130,7 +130,7 @@ impl Session {
                 self.front.refusals.note(self.place.peer.ip(), clock::now());
                 let refusal = outcome.and_then(Result::err).unwrap_or_else(|| {
                     security.refuse("", origin, "a malformed or replayed message of SASL");
-                    LoginRefusal::Credentials
+                    LoginError::Credentials
                 });
                 // The reason may have a name in it, and a name that nobody has is often a password.
                 let detail = if matches!(reason, SaslError::Credentials { .. }) {
@@ -150,10 +150,10 @@ impl Session {
     }
 
     /// A token without Kafka's header: a refusal is told by hanging up.
-    pub(super) async fn login_token(&mut self, token: &bytes::Bytes) -> Due {
+    pub(super) async fn login_token(&mut self, token: &bytes::Bytes) -> Disposition {
         let answer = self.authenticate(&SaslAuthenticateRequest { auth_bytes: Secret(token.clone()) }).await;
         let mut frame = (answer.auth_bytes.len() as i32).to_be_bytes().to_vec();
         frame.extend_from_slice(&answer.auth_bytes);
-        if answer.error.is_error() { Due::Last(Out::default()) } else { Due::Now(frame.into()) }
+        if answer.error.is_error() { Disposition::Last(Out::default()) } else { Disposition::Now(frame.into()) }
     }
 }

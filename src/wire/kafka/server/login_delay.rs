@@ -13,11 +13,11 @@ pub(super) const REFUSED_FOR: Duration = Duration::from_millis(limits::LOGIN_REF
 
 /// Addresses with a recent failed login, at most one per connection.
 #[derive(Default)]
-pub(super) struct Refusals {
+pub(super) struct RecentFailures {
     ends: Mutex<FxHashMap<IpAddr, Instant>>,
 }
 
-impl Refusals {
+impl RecentFailures {
     /// Records a failed login.
     pub(super) fn note(&self, client: IpAddr, now: Instant) {
         let mut ends = self.ends.lock();

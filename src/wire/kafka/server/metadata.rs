@@ -3,7 +3,7 @@
 
 use super::{
     access,
-    front::{KafkaFront, LEADER_EPOCH},
+    front::{KafkaBroker, LEADER_EPOCH},
     topics::{Topic, check_name},
 };
 use crate::{
@@ -35,7 +35,7 @@ const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 
 pub(super) const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8;
 
 pub(super) async fn answer(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     caller: &Caller,
     mut request: MetadataRequest,
     version: i16,
@@ -109,7 +109,7 @@ pub(super) async fn answer(
 }
 
 /// This node first.
-fn brokers(front: &KafkaFront, own: &Address) -> Vec<MetadataResponseBroker> {
+fn brokers(front: &KafkaBroker, own: &Address) -> Vec<MetadataResponseBroker> {
     let broker =
         |node_id, host, port: u16| MetadataResponseBroker { node_id, host, port: port.into(), rack: None };
     let others = front.context.cluster.iter().flat_map(|cluster| cluster.for_clients()).skip(1);
@@ -149,7 +149,7 @@ fn describe(topic: &Topic, nodes: &[i32], with_operations: bool) -> MetadataResp
 }
 
 pub(super) fn describe_cluster(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     request: &DescribeClusterRequest,
     address: &Address,
 ) -> DescribeClusterResponse {
@@ -174,7 +174,7 @@ pub(super) fn describe_cluster(
 
 /// Groups are coordinated here; transactions nowhere.
 pub(super) fn find_coordinator(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     request: FindCoordinatorRequest,
     version: i16,
     address: &Address,

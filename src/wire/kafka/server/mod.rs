@@ -44,11 +44,11 @@ use crate::{
     calls::CallError,
     offload,
     peers::relay::Service,
-    ports::{client::Client, port::Farewells},
+    ports::{client::Client, port::RejectMessages},
     status::consumer_lag::{ConsumerLag, ConsumerLagSource},
 };
 pub(crate) use context::KafkaContext;
-use front::KafkaFront;
+use front::KafkaBroker;
 use parking_lot::Mutex;
 use std::{io, pin::Pin, sync::Arc};
 use tokio::net::TcpListener;
@@ -59,7 +59,7 @@ use tokio::net::TcpListener;
 pub(crate) struct KafkaPort {
     context: Arc<KafkaContext>,
     /// While this node leads.
-    front: Mutex<Option<Arc<KafkaFront>>>,
+    front: Mutex<Option<Arc<KafkaBroker>>>,
 }
 
 impl KafkaPort {
@@ -69,7 +69,7 @@ impl KafkaPort {
 
     /// Reads topics and groups, and keeps them in order until the port is closed.
     pub(crate) async fn open(&self) -> anyhow::Result<()> {
-        let front = KafkaFront::open(self.context.clone()).await?;
+        let front = KafkaBroker::open(self.context.clone()).await?;
         *self.front.lock() = Some(front.clone());
         tokio::spawn(offload::task(async move {
             let duties = async {
@@ -92,7 +92,7 @@ impl KafkaPort {
         self.front.lock().take().iter().for_each(|front| front.close());
     }
 
-    fn front(&self) -> Option<Arc<KafkaFront>> {
+    fn front(&self) -> Option<Arc<KafkaBroker>> {
         self.front.lock().clone()
     }
 
@@ -100,7 +100,7 @@ impl KafkaPort {
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
         // Kafka's protocol has no words for whoever asked nothing: hanging up has its clients try again.
         let port = self.context.port.clone();
-        port.accept(listener, Farewells::default(), move |client| self.clone().route(client)).await;
+        port.accept(listener, RejectMessages::default(), move |client| self.clone().route(client)).await;
     }
 
     async fn route(self: Arc<Self>, client: Client) -> io::Result<()> {

@@ -1,13 +1,13 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete: what groups have read.
 
 use super::{
-    front::KafkaFront,
+    front::KafkaBroker,
     groups::{self, code},
     metadata::deduplicate,
     topics::Topics,
 };
 use crate::{
-    calls::own::Calls,
+    calls::own::SystemCalls,
     wire::kafka::{
         groups::{GroupError, Identity},
         protocol::{
@@ -33,7 +33,7 @@ use tollgate_procedures::builtin::groups::{CommittedOffset, GroupForgetOffset};
 /// Of the text that a consumer may leave with an offset; the column's limit.
 const METADATA_BYTES_MAX: usize = 4096;
 
-pub(super) async fn commit(front: &KafkaFront, request: OffsetCommitRequest) -> OffsetCommitResponse {
+pub(super) async fn commit(front: &KafkaBroker, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let identity = Identity {
         group: request.group_id.clone(),
         generation: request.generation_id_or_member_epoch,
@@ -82,7 +82,7 @@ pub(super) async fn commit(front: &KafkaFront, request: OffsetCommitRequest) -> 
 }
 
 pub(super) async fn fetch(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     request: OffsetFetchRequest,
     version: i16,
 ) -> OffsetFetchResponse {
@@ -97,7 +97,7 @@ pub(super) async fn fetch(
 
 /// `topics`: `None` for all that are known.
 async fn fetch_group(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     group_id: String,
     topics: Option<Vec<OffsetFetchRequestTopic>>,
 ) -> OffsetFetchResponseGroup {
@@ -146,10 +146,10 @@ fn all(topics: &Topics, read: &[CommittedOffset]) -> Vec<OffsetFetchRequestTopic
     all
 }
 
-pub(super) async fn delete(front: &KafkaFront, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+pub(super) async fn delete(front: &KafkaBroker, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let failed = |error| OffsetDeleteResponse { error, ..OffsetDeleteResponse::default() };
     let (group, last_commit) = (&request.group_id, front.groups.last_commit());
-    let (mut calls, mut places) = (Calls::new(&front.context.router), Vec::new());
+    let (mut calls, mut places) = (SystemCalls::new(&front.context.router), Vec::new());
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         // Each check parses the subscriptions of all members.

@@ -1,13 +1,13 @@
 //! ListOffsets and OffsetForLeaderEpoch: where a partition begins, ends, or was at some time.
 
 use super::{
-    front::{KafkaFront, LEADER_EPOCH},
+    front::{KafkaBroker, LEADER_EPOCH},
     topics::{Content, Topic},
 };
 use crate::{
     calls::{
         CallError, own,
-        stream_read::{self, Wanted},
+        stream_read::{self, SliceRange},
     },
     limits,
     wire::kafka::protocol::{
@@ -39,7 +39,7 @@ mod time {
     pub(super) const LATEST_TIERED: i64 = -5;
 }
 
-pub(super) async fn list(front: &Arc<KafkaFront>, request: ListOffsetsRequest) -> ListOffsetsResponse {
+pub(super) async fn list(front: &Arc<KafkaBroker>, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     for asked in request.topics {
         let topic = front.topics.named(&asked.name);
@@ -53,7 +53,7 @@ pub(super) async fn list(front: &Arc<KafkaFront>, request: ListOffsetsRequest) -
 }
 
 async fn list_one(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     topic: Option<&Topic>,
     asked: &ListOffsetsPartition,
 ) -> ListOffsetsPartitionResponse {
@@ -77,7 +77,7 @@ async fn list_one(
 
 /// Offset and time in milliseconds; -1 for none.
 async fn find(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     topic: &Topic,
     part: i32,
     timestamp_ms: i64,
@@ -92,11 +92,11 @@ async fn find(
 }
 
 /// The first offset that is kept, and the next that will be given.
-pub(super) async fn bounds(front: &KafkaFront, topic: &Topic, part: i32) -> Result<(i64, i64), CallError> {
+pub(super) async fn bounds(front: &KafkaBroker, topic: &Topic, part: i32) -> Result<(i64, i64), CallError> {
     let partition = front.home(part);
     if let Content::Stream(stream) = &topic.content {
         front.prove_leadership(stream.table, part).await?;
-        let nothing = Wanted { stream: stream.table, partition, from: u64::MAX, bytes: 0 };
+        let nothing = SliceRange { stream: stream.table, partition, from: u64::MAX, bytes: 0 };
         let (first, next) = stream_read::read(&front.context.executors, nothing).await?.bounds();
         return Ok((first as i64, next as i64));
     }
@@ -105,7 +105,7 @@ pub(super) async fn bounds(front: &KafkaFront, topic: &Topic, part: i32) -> Resu
 }
 
 async fn by_time(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     topic: &Topic,
     part: i32,
     timestamp_ms: i64,
@@ -125,7 +125,7 @@ async fn by_time(
 }
 
 /// The record with the latest time: in the log's last batches the times may go up and down.
-async fn latest(front: &KafkaFront, topic: &Topic, part: i32) -> Result<(i64, i64), CallError> {
+async fn latest(front: &KafkaBroker, topic: &Topic, part: i32) -> Result<(i64, i64), CallError> {
     let (first, next) = bounds(front, topic, part).await?;
     if first == next {
         return Ok((-1, -1));
@@ -180,7 +180,7 @@ fn within(base_offset: i64, batch: Bytes, first: i64, is_wanted: impl Fn(i64) ->
 
 /// There is one epoch, and it reaches to the end.
 pub(super) async fn leader_epochs(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let mut topics = Vec::with_capacity(request.topics.len());

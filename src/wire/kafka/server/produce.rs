@@ -3,7 +3,7 @@
 
 use super::{
     access,
-    front::KafkaFront,
+    front::KafkaBroker,
     inbound::{self, Added, Inbound},
     produce_budget::ProduceBudget,
     schemas,
@@ -15,8 +15,8 @@ use crate::{
     calls::{
         CallError,
         latency::Latency,
-        own::{Answers, Calls, Pending, Place},
-        router::Refusal,
+        own::{CallResults, SystemCalls, Pending, CallHandle},
+        router::AdmissionError,
     },
     limits,
     memory_pool::Reservation,
@@ -36,7 +36,7 @@ use std::{sync::Arc, time::Duration};
 use tollgate_engine::{
     call::Arrival,
     failure::FailureKind,
-    records::{Batch, Batches, Fault, Records, RecordsError},
+    records::{Batch, Batches, RecordsErrorKind, Records, RecordsError},
 };
 use tollgate_procedures::builtin::{
     logs::{Appended, LogAppend},
@@ -47,9 +47,9 @@ use tollgate_procedures::builtin::{
 const ACKS: [i16; 3] = [0, 1, -1];
 
 /// A request whose records are on their way.
-pub(super) struct Produced {
+pub(super) struct PendingProduce {
     topics: Vec<(String, Vec<Part>)>,
-    answers: Result<Pending, Refusal>,
+    answers: Result<Pending, AdmissionError>,
     is_answered: bool,
     latency: Arc<Latency>,
     /// On the stopwatch.
@@ -65,10 +65,10 @@ pub(super) struct Part {
 }
 
 enum Outcome {
-    Refused(Refused),
+    Refused(ProduceError),
     /// The calls that carry them out, and which of them gives the offset.
     Waits {
-        calls: Vec<Place<Appended>>,
+        calls: Vec<CallHandle<Appended>>,
         offset_from: usize,
         /// If it is not the producer's time that counts.
         append_time_ms: Option<i64>,
@@ -78,55 +78,55 @@ enum Outcome {
 }
 
 /// Why records are not taken.
-pub(super) struct Refused {
+pub(super) struct ProduceError {
     pub(super) error: ErrorCode,
     pub(super) message: Option<String>,
     /// Single records, by their place in the batch.
     pub(super) records: Vec<(i32, String)>,
 }
 
-impl Refused {
-    pub(super) fn new(error: ErrorCode, message: impl Into<String>) -> Refused {
-        Refused { error, message: Some(message.into()), records: Vec::new() }
+impl ProduceError {
+    pub(super) fn new(error: ErrorCode, message: impl Into<String>) -> ProduceError {
+        ProduceError { error, message: Some(message.into()), records: Vec::new() }
     }
 }
 
-impl From<RecordsError> for Refused {
-    fn from(error: RecordsError) -> Refused {
+impl From<RecordsError> for ProduceError {
+    fn from(error: RecordsError) -> ProduceError {
         let code = match error.fault() {
-            Fault::Corrupt => ErrorCode::CorruptMessage,
-            Fault::Invalid => ErrorCode::InvalidRecord,
-            Fault::Version => ErrorCode::UnsupportedForMessageFormat,
-            Fault::Compression => ErrorCode::UnsupportedCompressionType,
-            Fault::TooLarge => ErrorCode::MessageTooLarge,
+            RecordsErrorKind::Corrupt => ErrorCode::CorruptMessage,
+            RecordsErrorKind::Invalid => ErrorCode::InvalidRecord,
+            RecordsErrorKind::Version => ErrorCode::UnsupportedForMessageFormat,
+            RecordsErrorKind::Compression => ErrorCode::UnsupportedCompressionType,
+            RecordsErrorKind::TooLarge => ErrorCode::MessageTooLarge,
         };
-        Refused::new(code, error.to_string())
+        ProduceError::new(code, error.to_string())
     }
 }
 
-impl From<&CallError> for Refused {
-    fn from(error: &CallError) -> Refused {
+impl From<&CallError> for ProduceError {
+    fn from(error: &CallError) -> ProduceError {
         let code = match error {
-            CallError::Refused(Refusal::WritesRefused(_)) => ErrorCode::KafkaStorageError,
+            CallError::Refused(AdmissionError::WritesRefused(_)) => ErrorCode::KafkaStorageError,
             CallError::Failed(failure) if failure.kind == FailureKind::NoSpace => {
                 ErrorCode::KafkaStorageError
             }
             _ if error.is_temporary() => ErrorCode::RequestTimedOut,
             _ => ErrorCode::UnknownServerError,
         };
-        Refused::new(code, error.to_string())
+        ProduceError::new(code, error.to_string())
     }
 }
 
-impl From<Refusal> for Refused {
-    fn from(refusal: Refusal) -> Refused {
-        Refused::from(&CallError::from(refusal))
+impl From<AdmissionError> for ProduceError {
+    fn from(refusal: AdmissionError) -> ProduceError {
+        ProduceError::from(&CallError::from(refusal))
     }
 }
 
 /// Reads the records and hands them over. Waits for room only.
-pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: ProduceRequest) -> Produced {
-    let (mut calls, received_us) = (Calls::new(&front.context.router), clock::stopwatch_us());
+pub(super) async fn start(front: &Arc<KafkaBroker>, caller: &Caller, request: ProduceRequest) -> PendingProduce {
+    let (mut calls, received_us) = (SystemCalls::new(&front.context.router), clock::stopwatch_us());
     let mut budget = ProduceBudget::new(front.context.memory_pool.reservation());
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for data in request.topic_data {
@@ -139,15 +139,15 @@ pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: Pro
         for part in data.partition_data {
             let (index, mut spans) = (part.index, Spans::default());
             let outcome = if let Err(denial) = &access {
-                Err(Refused::new(ErrorCode::TopicAuthorizationFailed, denial.to_string()))
+                Err(ProduceError::new(ErrorCode::TopicAuthorizationFailed, denial.to_string()))
             } else if !ACKS.contains(&request.acks) {
-                Err(Refused::new(ErrorCode::InvalidRequiredAcks, "acks is 0, 1 or -1"))
+                Err(ProduceError::new(ErrorCode::InvalidRequiredAcks, "acks is 0, 1 or -1"))
             } else if request.transactional_id.is_some() {
-                Err(Refused::new(ErrorCode::InvalidTxnState, "there are no transactions of clients"))
+                Err(ProduceError::new(ErrorCode::InvalidTxnState, "there are no transactions of clients"))
             } else {
                 match &topic {
                     Some(topic) => take(front, &mut calls, topic, part, &mut spans, &mut budget).await,
-                    None => Err(Refused::new(ErrorCode::UnknownTopicOrPartition, "there is no such topic")),
+                    None => Err(ProduceError::new(ErrorCode::UnknownTopicOrPartition, "there is no such topic")),
                 }
             };
             let outcome = outcome.unwrap_or_else(|mut refused| {
@@ -165,29 +165,29 @@ pub(super) async fn start(front: &Arc<KafkaFront>, caller: &Caller, request: Pro
     }
     let by = calls.thread_for_records();
     let (answers, latency) = (calls.submit(by).await, front.context.latency.clone());
-    Produced { topics, answers, is_answered: request.acks != 0, latency, received_us, _memory: budget.memory }
+    PendingProduce { topics, answers, is_answered: request.acks != 0, latency, received_us, _memory: budget.memory }
 }
 
 /// Adds the calls that one partition's records become.
 async fn take(
-    front: &Arc<KafkaFront>,
-    calls: &mut Calls<'_>,
+    front: &Arc<KafkaBroker>,
+    calls: &mut SystemCalls<'_>,
     topic: &Arc<Topic>,
     data: PartitionProduceData,
     spans: &mut Spans,
     budget: &mut ProduceBudget,
-) -> Result<Outcome, Refused> {
+) -> Result<Outcome, ProduceError> {
     if !topic.has(data.index) {
-        return Err(Refused::new(ErrorCode::UnknownTopicOrPartition, "the topic has no such partition"));
+        return Err(ProduceError::new(ErrorCode::UnknownTopicOrPartition, "the topic has no such partition"));
     }
     let batch = the_batch(data.records)?;
     let (mut append_time_ms, mut procedure_calls) = (None, 0);
     let (calls, offset_from) = match &topic.content {
         Content::Stream(_) => {
             let text = format!("{} is written by procedures only", topic.name);
-            return Err(Refused::new(ErrorCode::TopicAuthorizationFailed, text));
+            return Err(ProduceError::new(ErrorCode::TopicAuthorizationFailed, text));
         }
-        Content::MissingProcedure(reason) => return Err(Refused::new(ErrorCode::PolicyViolation, reason)),
+        Content::MissingProcedure(reason) => return Err(ProduceError::new(ErrorCode::PolicyViolation, reason)),
         Content::Log { .. } => {
             check_timestamp(topic, batch.head.max_timestamp_ms)?;
             let (compacts, counts_append_time) = {
@@ -230,9 +230,9 @@ fn is_large(records: &Records) -> bool {
 /// Adds the calls of records that become calls, as soon as their schemas are known.
 async fn carry_out(
     mut inbound: Inbound<'_>,
-    calls: &mut Calls<'_>,
+    calls: &mut SystemCalls<'_>,
     budget: &mut ProduceBudget,
-) -> Result<(Vec<Place<Appended>>, usize), Refused> {
+) -> Result<(Vec<CallHandle<Appended>>, usize), ProduceError> {
     loop {
         match inbound.add_to(calls, budget).await? {
             Added::Calls { places, offset_from } => return Ok((places, offset_from)),
@@ -247,36 +247,36 @@ async fn carry_out(
 
 /// The one batch that a request of these versions has for a partition, checked as far as it can be without
 /// its records.
-fn the_batch(records: Option<Bytes>) -> Result<Batch, Refused> {
+fn the_batch(records: Option<Bytes>) -> Result<Batch, ProduceError> {
     let records = records.unwrap_or_default();
     if records.len() > BATCH_BYTES_MAX {
         let text = format!("a batch has at most {BATCH_BYTES_MAX} bytes, this one has {}", records.len());
-        return Err(Refused::new(ErrorCode::MessageTooLarge, text));
+        return Err(ProduceError::new(ErrorCode::MessageTooLarge, text));
     }
     let mut batches = Batches::new(records);
     let batch =
-        batches.next().ok_or_else(|| Refused::new(ErrorCode::InvalidRecord, "there is no batch"))??;
+        batches.next().ok_or_else(|| ProduceError::new(ErrorCode::InvalidRecord, "there is no batch"))??;
     if batches.next().is_some() {
-        return Err(Refused::new(ErrorCode::InvalidRecord, "one batch belongs to a partition, not several"));
+        return Err(ProduceError::new(ErrorCode::InvalidRecord, "one batch belongs to a partition, not several"));
     }
     batch.check_dense()?;
     let head = batch.head;
     head.compression()?;
     if head.is_control() || head.is_transactional() {
-        return Err(Refused::new(ErrorCode::InvalidRecord, "there are no transactions of clients"));
+        return Err(ProduceError::new(ErrorCode::InvalidRecord, "there are no transactions of clients"));
     }
     if head.is_log_append_time() {
         let text = "the time at which a log takes a batch is not its producer's to tell";
-        return Err(Refused::new(ErrorCode::InvalidTimestamp, text));
+        return Err(ProduceError::new(ErrorCode::InvalidTimestamp, text));
     }
     if head.producer_id >= 0 && (head.base_sequence < 0 || head.producer_epoch < 0) {
-        return Err(Refused::new(ErrorCode::InvalidRecord, "a producer with an id numbers its batches"));
+        return Err(ProduceError::new(ErrorCode::InvalidRecord, "a producer with an id numbers its batches"));
     }
     Ok(batch)
 }
 
 /// Rejects a batch from the future, which would block retention for all batches after it.
-fn check_timestamp(topic: &Topic, timestamp_ms: i64) -> Result<(), Refused> {
+fn check_timestamp(topic: &Topic, timestamp_ms: i64) -> Result<(), ProduceError> {
     // After a clock jump, producers may have either time.
     let ahead_ms = timestamp_ms.saturating_sub(clock::wall_us().max(clock::system_us()) / 1000);
     let Some(max_ms) = topic.settings.read().timestamp_after_max_ms().filter(|&max_ms| ahead_ms > max_ms)
@@ -287,16 +287,16 @@ fn check_timestamp(topic: &Topic, timestamp_ms: i64) -> Result<(), Refused> {
         "timestamp {timestamp_ms} is more than {max_ms} ms ahead of the server's clock: send milliseconds \
          since 1970, or raise message.timestamp.after.max.ms"
     );
-    Err(Refused::new(ErrorCode::InvalidTimestamp, text))
+    Err(ProduceError::new(ErrorCode::InvalidTimestamp, text))
 }
 
 fn append(
-    front: &KafkaFront,
-    calls: &mut Calls<'_>,
+    front: &KafkaBroker,
+    calls: &mut SystemCalls<'_>,
     topic: &Topic,
     part: i32,
     batch: &Batch,
-) -> Result<Place<Appended>, Refusal> {
+) -> Result<CallHandle<Appended>, AdmissionError> {
     let head = &batch.head;
     let call = LogAppend {
         topic: topic.number(),
@@ -311,7 +311,7 @@ fn append(
     calls.add(Some(front.home(part)), &call)
 }
 
-impl Produced {
+impl PendingProduce {
     /// Waits until all is committed; `None`: the client wants no answer.
     pub(super) async fn response(self) -> Option<ProduceResponse> {
         let (mut answers, throttle_time_ms) = match self.answers {
@@ -351,7 +351,7 @@ impl Part {
     /// `all_calls` grows by its `procedure_calls`, unless they were refused or came before.
     fn response(
         mut self,
-        answers: &mut Result<Answers, Refusal>,
+        answers: &mut Result<CallResults, AdmissionError>,
         all_calls: &mut u32,
     ) -> PartitionProduceResponse {
         let spans = std::mem::take(&mut self.spans);
@@ -362,7 +362,7 @@ impl Part {
 
     fn verdict(
         self,
-        answers: &mut Result<Answers, Refusal>,
+        answers: &mut Result<CallResults, AdmissionError>,
         all_calls: &mut u32,
     ) -> PartitionProduceResponse {
         match self.outcome {
@@ -391,21 +391,21 @@ impl Part {
 }
 
 /// What a call answered that took a batch, now or before.
-fn taken(answers: &mut Result<Answers, Refusal>, call: Place<Appended>) -> Result<Appended, Refused> {
-    let answers = answers.as_mut().map_err(|refusal| Refused::from(refusal.clone()))?;
-    let appended = answers.take(call).map_err(|error| Refused::from(&error))?;
+fn taken(answers: &mut Result<CallResults, AdmissionError>, call: CallHandle<Appended>) -> Result<Appended, ProduceError> {
+    let answers = answers.as_mut().map_err(|refusal| ProduceError::from(refusal.clone()))?;
+    let appended = answers.take(call).map_err(|error| ProduceError::from(&error))?;
     match appended.admission {
         Admission::New | Admission::Repeated => Ok(appended),
         Admission::OutOfOrder => {
-            Err(Refused::new(ErrorCode::OutOfOrderSequenceNumber, "a batch before this one is missing"))
+            Err(ProduceError::new(ErrorCode::OutOfOrderSequenceNumber, "a batch before this one is missing"))
         }
         Admission::Fenced => {
-            Err(Refused::new(ErrorCode::InvalidProducerEpoch, "a newer producer has this one's id"))
+            Err(ProduceError::new(ErrorCode::InvalidProducerEpoch, "a newer producer has this one's id"))
         }
     }
 }
 
-fn refusal(index: i32, refused: Refused) -> PartitionProduceResponse {
+fn refusal(index: i32, refused: ProduceError) -> PartitionProduceResponse {
     let record_errors = refused.records.into_iter().map(|(place, reason)| BatchIndexAndErrorMessage {
         batch_index: place,
         batch_index_error_message: Some(reason),

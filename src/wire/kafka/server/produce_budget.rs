@@ -1,6 +1,6 @@
 //! Limits on what the batches of one Produce request expand to when they are decompressed and decoded.
 
-use super::produce::Refused;
+use super::produce::ProduceError;
 use crate::{
     limits,
     memory_pool::{OutOfMemory, Reservation},
@@ -23,7 +23,7 @@ impl ProduceBudget {
     }
 
     /// Reserves `bytes` more until the request is answered.
-    pub(super) async fn reserve(&mut self, bytes: usize) -> Result<(), Refused> {
+    pub(super) async fn reserve(&mut self, bytes: usize) -> Result<(), ProduceError> {
         let total = self.memory.bytes() + bytes;
         if total > limits::KAFKA_REQUEST_DECODED_BYTES_MAX {
             return Err(too_large("decoded", limits::KAFKA_REQUEST_DECODED_BYTES_MAX));
@@ -35,7 +35,7 @@ impl ProduceBudget {
     }
 
     /// Decompresses a batch, on a worker thread if it turns out to be large.
-    pub(super) async fn decompress(&mut self, batch: &Batch) -> Result<Records, Refused> {
+    pub(super) async fn decompress(&mut self, batch: &Batch) -> Result<Records, ProduceError> {
         let before = self.decompressed_bytes;
         if before >= limits::KAFKA_REQUEST_PLAIN_BYTES_MAX {
             return Err(too_large("decompressed", limits::KAFKA_REQUEST_PLAIN_BYTES_MAX));
@@ -66,18 +66,18 @@ impl ProduceBudget {
     }
 }
 
-fn too_large(stage: &str, limit: usize) -> Refused {
+fn too_large(stage: &str, limit: usize) -> ProduceError {
     let message =
         format!("the request exceeds {limit} bytes when {stage}; lower the producer's max.request.size");
-    Refused::new(ErrorCode::MessageTooLarge, message)
+    ProduceError::new(ErrorCode::MessageTooLarge, message)
 }
 
-impl From<OutOfMemory> for Refused {
-    fn from(error: OutOfMemory) -> Refused {
+impl From<OutOfMemory> for ProduceError {
+    fn from(error: OutOfMemory) -> ProduceError {
         let code = match error {
             OutOfMemory::Busy { .. } => ErrorCode::RequestTimedOut,
             OutOfMemory::TooLarge { .. } => ErrorCode::MessageTooLarge,
         };
-        Refused::new(code, error.to_string())
+        ProduceError::new(code, error.to_string())
     }
 }

@@ -3,7 +3,7 @@
 //! records go later, in small steps, behind whatever was still on its way to them. As long as there is
 //! anything left, a row says so, and a restart goes on.
 
-use super::{front::KafkaFront, topics::Topic};
+use super::{front::KafkaBroker, topics::Topic};
 use crate::{
     calls::{CallError, own},
     format::topic_identity::{TopicId, number_of},
@@ -59,7 +59,7 @@ impl Removals {
 }
 
 /// Deletes a topic.
-pub(super) async fn remove(front: &Arc<KafkaFront>, topic: &Topic) -> Result<(), CallError> {
+pub(super) async fn remove(front: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallError> {
     let _nobody_commits = front.topics_stay.write().await;
     let removal = Removal::new(&topic.name, topic.id);
     let call = TopicRemove { name: topic.name.clone(), remains: Some(removal.row()) };
@@ -75,7 +75,7 @@ pub(super) async fn remove(front: &Arc<KafkaFront>, topic: &Topic) -> Result<(),
 }
 
 /// Goes on with what is left of topics.
-pub(super) async fn go_on(front: &Arc<KafkaFront>) {
+pub(super) async fn go_on(front: &Arc<KafkaBroker>) {
     let removals = front.removals.0.lock().clone();
     for removal in removals {
         match finish(front, &removal).await {
@@ -85,7 +85,7 @@ pub(super) async fn go_on(front: &Arc<KafkaFront>) {
     }
 }
 
-async fn finish(front: &Arc<KafkaFront>, removal: &Removal) -> Result<(), CallError> {
+async fn finish(front: &Arc<KafkaBroker>, removal: &Removal) -> Result<(), CallError> {
     if !removal.offsets_are_gone.load(Ordering::Relaxed) {
         forget_offsets(front, removal).await?;
     }
@@ -99,7 +99,7 @@ async fn finish(front: &Arc<KafkaFront>, removal: &Removal) -> Result<(), CallEr
 }
 
 /// Deletes what groups have read of it.
-async fn forget_offsets(front: &KafkaFront, removal: &Removal) -> Result<(), CallError> {
+async fn forget_offsets(front: &KafkaBroker, removal: &Removal) -> Result<(), CallError> {
     let last_commit = front.groups.last_commit();
     for partition in 0..front.context.config.partitions {
         let mut after = String::new();

@@ -4,7 +4,7 @@
 
 use super::{
     compaction,
-    front::KafkaFront,
+    front::KafkaBroker,
     group_retention::GroupRetention,
     removal,
     topics::{Content, Topic},
@@ -22,7 +22,7 @@ const EVERY: Duration = Duration::from_secs(1);
 const COMPACT_EVERY: u64 = 5;
 
 /// Looks at the logs for as long as it is polled.
-pub(super) async fn run(front: &Arc<KafkaFront>) {
+pub(super) async fn run(front: &Arc<KafkaBroker>) {
     let mut every = tokio::time::interval(EVERY);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut groups = GroupRetention::default();
@@ -53,7 +53,7 @@ pub(super) async fn run(front: &Arc<KafkaFront>) {
 }
 
 /// Deletes the batches that `DROP TOPIC` has put out of reach.
-async fn delete_dropped(front: &KafkaFront) -> Result<(), CallError> {
+async fn delete_dropped(front: &KafkaBroker) -> Result<(), CallError> {
     let router = &front.context.router;
     for (partition, mut sizes) in (0..).map(Some).zip(own::call_each(router, |_| LogSizes {}).await?) {
         while let Some(LogSize { topic, part, .. }) = sizes?.into_iter().find(|log| log.is_untrimmed) {
@@ -66,7 +66,7 @@ async fn delete_dropped(front: &KafkaFront) -> Result<(), CallError> {
     Ok(())
 }
 
-async fn compact(front: &Arc<KafkaFront>, topic: &Topic) -> Result<(), CallError> {
+async fn compact(front: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallError> {
     let (delete_retention_ms, lag_ms) = {
         let settings = topic.settings.read();
         if !settings.compacts() {
@@ -92,7 +92,7 @@ async fn compact(front: &Arc<KafkaFront>, topic: &Topic) -> Result<(), CallError
     Ok(())
 }
 
-async fn keep(front: &Arc<KafkaFront>, topic: &Topic) -> Result<(), CallError> {
+async fn keep(front: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallError> {
     if !matches!(topic.content, Content::Log { .. }) {
         return Ok(());
     }
@@ -115,7 +115,7 @@ async fn keep(front: &Arc<KafkaFront>, topic: &Topic) -> Result<(), CallError> {
 
 /// Lets go of records before an offset, before a time, beyond a size; the first offset that is left.
 pub(super) async fn trim(
-    front: &KafkaFront,
+    front: &KafkaBroker,
     topic: &Topic,
     part: i32,
     before_offset: i64,

@@ -3,8 +3,8 @@
 //! registry it is.
 
 use super::{
-    front::KafkaFront,
-    produce::Refused,
+    front::KafkaBroker,
+    produce::ProduceError,
     topics::{Content, ProcedureTopic, Topic},
 };
 use crate::{offload, os::clock, schema_registry::SchemasError, wire::kafka::protocol::ErrorCode};
@@ -20,14 +20,14 @@ const LEARN_AGAIN: Duration = Duration::from_millis(500);
 const REGISTER_AGAIN: Duration = Duration::from_secs(1);
 
 /// Registers those of all topics whose rows leave. What fails is tried again when a topic is read.
-pub(super) async fn register_all(front: &Arc<KafkaFront>) {
+pub(super) async fn register_all(front: &Arc<KafkaBroker>) {
     for topic in front.topics.all() {
         ensure_registered(front, &topic).await;
     }
 }
 
 /// Whether rows of a topic can be written: its schemas are registered, now if they were not before.
-pub(super) async fn ensure_registered(front: &Arc<KafkaFront>, topic: &Topic) -> bool {
+pub(super) async fn ensure_registered(front: &Arc<KafkaBroker>, topic: &Topic) -> bool {
     let Content::Stream(stream) = &topic.content else { return true };
     if stream.encoder().is_some() {
         return true;
@@ -48,13 +48,13 @@ pub(super) async fn ensure_registered(front: &Arc<KafkaFront>, topic: &Topic) ->
 
 /// Learns schemas that a batch has. Those that the registry has not stay unknown.
 pub(super) async fn learn(
-    front: &Arc<KafkaFront>,
+    front: &Arc<KafkaBroker>,
     procedure: &ProcedureTopic,
     ids: &BTreeSet<u32>,
-) -> Result<(), Refused> {
+) -> Result<(), ProduceError> {
     if ids.len() > NEW_SCHEMAS_MAX {
         let text = format!("{} schemas are not known; of a batch at most {NEW_SCHEMAS_MAX}", ids.len());
-        return Err(Refused::new(ErrorCode::InvalidRecord, text));
+        return Err(ProduceError::new(ErrorCode::InvalidRecord, text));
     }
     let until = clock::now() + LEARN_MAX;
     for &id in ids {
@@ -62,10 +62,10 @@ pub(super) async fn learn(
             match front.context.schemas.text(id).await {
                 Ok(text) => break text,
                 Err(error @ SchemasError::Damaged(_)) => {
-                    return Err(Refused::new(ErrorCode::UnknownServerError, error.to_string()));
+                    return Err(ProduceError::new(ErrorCode::UnknownServerError, error.to_string()));
                 }
                 Err(error) if clock::now() >= until => {
-                    return Err(Refused::new(ErrorCode::RequestTimedOut, error.to_string()));
+                    return Err(ProduceError::new(ErrorCode::RequestTimedOut, error.to_string()));
                 }
                 Err(_) => tokio::time::sleep(LEARN_AGAIN).await,
             }

@@ -1,7 +1,7 @@
 //! Spans of sampled records that become calls: each lasts from when its batch is taken until the producer is
 //! answered. Of a record only the header `traceparent` is looked at.
 
-use super::{front::KafkaFront, topics::ProcedureTopic};
+use super::{front::KafkaBroker, topics::ProcedureTopic};
 use crate::{
     limits,
     traces::{Attribute, Span, SpanKind, Tracer},
@@ -17,7 +17,7 @@ pub(super) struct Spans(Option<(Arc<Tracer>, Vec<Span>)>);
 impl Spans {
     /// Starts a span for each sampled record.
     pub(super) fn begin(
-        front: &KafkaFront,
+        front: &KafkaBroker,
         topic: &str,
         called: &ProcedureTopic,
         batch: &Batch,

@@ -35,13 +35,13 @@ use tollgate_schema::{
 
 /// The topics that are known, by name and by id.
 pub(super) struct Topics {
-    known: RwLock<Known>,
+    known: RwLock<TopicIndex>,
     /// Where their logs and streams end.
     ends: Arc<HighWatermarks>,
 }
 
 #[derive(Default)]
-struct Known {
+struct TopicIndex {
     by_name: BTreeMap<String, Arc<Topic>>,
     by_id: FxHashMap<TopicId, Arc<Topic>>,
     /// What those that the schema and the configuration declare were made of, by name.

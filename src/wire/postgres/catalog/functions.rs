@@ -6,7 +6,7 @@ use super::{
         settings::{self, SERVER_VERSION},
         types,
     },
-    Facts, PG_CATALOG, PUBLIC,
+    CatalogContext, PG_CATALOG, PUBLIC,
     references::{self, name_parts},
     relations::{CONSTRAINT_OFFSET, KEYWORDS, Kind, Relation, quote_name, quote_text},
     table::array,
@@ -19,7 +19,7 @@ use tollgate_sql::{Column, Datum, Function, SqlError, SqlType, TableFunction};
 type Outcome = Result<Datum, SqlError>;
 
 /// Names between blanks, a signature as [`Function::new`] reads it, and the code.
-type Entry = (&'static str, &'static str, fn(&Facts, &[Datum]) -> Outcome);
+type Entry = (&'static str, &'static str, fn(&CatalogContext, &[Datum]) -> Outcome);
 
 const SESSION: &[Entry] = &[
     ("version", "-> text", |_, _| {
@@ -183,7 +183,7 @@ const PRIVILEGES: &[Entry] = &[
     }),
 ];
 
-pub(super) fn named(facts: &Arc<Facts>, name: &str) -> Vec<Function> {
+pub(super) fn named(facts: &Arc<CatalogContext>, name: &str) -> Vec<Function> {
     let entries = [SESSION, NAMES, DEFINITIONS, SIZES, PRIVILEGES].into_iter().flatten();
     let entries = entries.filter(|(names, ..)| names.split(' ').any(|known| known == name));
     let functions = entries.map(|&(_, signature, code)| {
@@ -213,12 +213,12 @@ pub(super) fn table_function(name: &str, arguments: &[SqlType]) -> Option<TableF
     }
 }
 
-fn relation<'a>(facts: &'a Facts, arguments: &[Datum]) -> Option<&'a Relation> {
+fn relation<'a>(facts: &'a CatalogContext, arguments: &[Datum]) -> Option<&'a Relation> {
     facts.relation(arguments[0].integer())
 }
 
 /// Many functions take a relation's name or its number.
-fn named_relation<'a>(facts: &'a Facts, name: &Datum) -> Result<Option<&'a Relation>, SqlError> {
+fn named_relation<'a>(facts: &'a CatalogContext, name: &Datum) -> Result<Option<&'a Relation>, SqlError> {
     Ok(facts.relation(references::resolve(facts, "regclass", name)?))
 }
 
@@ -227,13 +227,13 @@ fn all_bytes(usage: &TableStatus) -> u64 {
 }
 
 /// The memory of an index is counted with its table's, so its own is NULL.
-fn bytes(facts: &Facts, arguments: &[Datum], part: fn(&TableStatus) -> u64) -> Outcome {
+fn bytes(facts: &CatalogContext, arguments: &[Datum], part: fn(&TableStatus) -> u64) -> Outcome {
     let usage = named_relation(facts, &arguments[0])?.and_then(|relation| facts.usage(relation));
     Ok(usage.map(|usage| part(usage) as i64).into())
 }
 
 /// The last `count` arguments. One before them names a user, and that has to be the caller.
-fn about_caller<'a>(facts: &Facts, arguments: &'a [Datum], count: usize) -> Result<&'a [Datum], SqlError> {
+fn about_caller<'a>(facts: &CatalogContext, arguments: &'a [Datum], count: usize) -> Result<&'a [Datum], SqlError> {
     match arguments.split_at(arguments.len() - count) {
         ([user], _) if user.as_str() != facts.user() && user.integer() != facts.user_oid() => {
             Err(SqlError::value(
@@ -249,7 +249,7 @@ fn asks_for(arguments: &[Datum], privilege: &str) -> bool {
     asked.any(|word| word.trim().eq_ignore_ascii_case(privilege))
 }
 
-fn table_privilege(facts: &Facts, arguments: &[Datum]) -> Outcome {
+fn table_privilege(facts: &CatalogContext, arguments: &[Datum]) -> Outcome {
     let privileges = named_relation(facts, &arguments[0])?.map(|relation| facts.privileges(relation));
     Ok(privileges.map(|privileges| privileges.iter().any(|(_, word)| asks_for(arguments, word))).into())
 }

@@ -3,7 +3,7 @@
 
 use super::{
     super::types,
-    Facts, NAMESPACES,
+    CatalogContext, NAMESPACES,
     relations::{Attribute, Index, Kind, Relation},
     table::{Row, Table, row, table},
 };
@@ -118,7 +118,7 @@ fn yes_or_no(truth: bool) -> &'static str {
 }
 
 /// The rows of each table and view, with its name in them.
-fn of_tables(facts: &Facts, rows: impl Fn(&Relation) -> Vec<Row>) -> Vec<Row> {
+fn of_tables(facts: &CatalogContext, rows: impl Fn(&Relation) -> Vec<Row>) -> Vec<Row> {
     let named = |table: &Relation| {
         let name = row! { table_catalog: facts.database(), table_schema: table.namespace.name, table_name: table.name.as_str() };
         rows(table).into_iter().map(move |row| [name.clone(), row].concat())
@@ -126,7 +126,7 @@ fn of_tables(facts: &Facts, rows: impl Fn(&Relation) -> Vec<Row>) -> Vec<Row> {
     facts.relations().iter().filter(|relation| relation.index().is_none()).flat_map(named).collect()
 }
 
-fn column(facts: &Facts, table: &Relation, (number, attribute): (i64, &Attribute)) -> Row {
+fn column(facts: &CatalogContext, table: &Relation, (number, attribute): (i64, &Attribute)) -> Row {
     let (known, is_array) = types::find(attribute.type_oid).expect("a column has one of these types");
     let sql_type = types::sql_type_of(attribute.type_oid);
     let (precision, radix, scale) = match sql_type {
@@ -152,7 +152,7 @@ fn column(facts: &Facts, table: &Relation, (number, attribute): (i64, &Attribute
     }
 }
 
-fn constraint_names(facts: &Facts, relation: &Relation, index: &Index) -> Row {
+fn constraint_names(facts: &CatalogContext, relation: &Relation, index: &Index) -> Row {
     row! {
         constraint_catalog: facts.database(),
         constraint_name: relation.name.as_str(),
@@ -161,7 +161,7 @@ fn constraint_names(facts: &Facts, relation: &Relation, index: &Index) -> Row {
     }
 }
 
-fn key_columns(facts: &Facts) -> Vec<Row> {
+fn key_columns(facts: &CatalogContext) -> Vec<Row> {
     let rows = facts.constraints().flat_map(|(relation, index, _)| {
         relation.numbered().map(move |(number, attribute)| {
             let column = row! { column_name: attribute.name.as_str(), ordinal_position: number };
@@ -171,7 +171,7 @@ fn key_columns(facts: &Facts) -> Vec<Row> {
     rows.collect()
 }
 
-fn parameters(facts: &Facts) -> Vec<Row> {
+fn parameters(facts: &CatalogContext) -> Vec<Row> {
     let rows = facts.routines().flat_map(|routine| {
         (1_i64..).zip(routine.parameters).map(move |(number, (name, oid))| {
             row! {

@@ -64,7 +64,7 @@ pub(super) struct Viewer {
 }
 
 /// What one statement sees. What takes time is computed when it is first asked for.
-struct Facts {
+struct CatalogContext {
     context: Arc<PostgresContext>,
     sessions: Arc<Sessions>,
     registry: Arc<Registry>,
@@ -73,7 +73,7 @@ struct Facts {
     storage: OnceLock<StorageStatus>,
 }
 
-impl Facts {
+impl CatalogContext {
     fn user(&self) -> &str {
         self.viewer.settings.get("session_authorization")
     }
@@ -92,12 +92,12 @@ impl Facts {
 }
 
 /// The catalogue as the engine asks for it, for one statement.
-pub(super) struct PgCatalog(Arc<Facts>);
+pub(super) struct PgCatalog(Arc<CatalogContext>);
 
 impl PgCatalog {
     pub(super) fn new(context: Arc<PostgresContext>, sessions: Arc<Sessions>, viewer: Viewer) -> PgCatalog {
         let (registry, relations, storage) = (context.router.registry(), OnceLock::new(), OnceLock::new());
-        PgCatalog(Arc::new(Facts { context, sessions, registry, viewer, relations, storage }))
+        PgCatalog(Arc::new(CatalogContext { context, sessions, registry, viewer, relations, storage }))
     }
 }
 

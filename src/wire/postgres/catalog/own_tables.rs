@@ -2,7 +2,7 @@
 //! who may ask for the same over HTTP. It never knows: rows of the user's tables.
 
 use super::{
-    Facts,
+    CatalogContext,
     table::{Row, Table, row, table},
 };
 use tollgate_procedures::rights::Permission;
@@ -12,7 +12,7 @@ pub(super) const TABLES: &[Table] = &[
     table("rules", 0, "pack, policy, rule, condition, points int8, action", rules),
 ];
 
-fn partitions(facts: &Facts) -> Vec<Row> {
+fn partitions(facts: &CatalogContext) -> Vec<Row> {
     let mut rows = Vec::new();
     for partition in facts.storage().partitions.iter().filter(|_| facts.may(Permission::Monitor)) {
         for usage in &partition.tables {
@@ -30,7 +30,7 @@ fn partitions(facts: &Facts) -> Vec<Row> {
     rows
 }
 
-fn rules(facts: &Facts) -> Vec<Row> {
+fn rules(facts: &CatalogContext) -> Vec<Row> {
     let policies = facts.registry.policies().iter().filter(|_| facts.may(Permission::Decisions));
     let rows = policies.flat_map(|policy| {
         policy.logic.rules.iter().map(|rule| {

@@ -3,7 +3,7 @@
 
 use super::{
     super::types::{self, PgType, TYPES},
-    DATABASE_OID, Facts, NAMESPACES, OWNER, PG_CATALOG, PUBLIC,
+    DATABASE_OID, CatalogContext, NAMESPACES, OWNER, PG_CATALOG, PUBLIC,
     references::type_function_oids,
     relations::{CONSTRAINT_OFFSET, Constraint, DEFAULT_OFFSET, Kind, Relation, quote_name},
     table::{Row, Table, array, row, table},
@@ -137,7 +137,7 @@ pub(super) const TABLES: &[Table] = &[
     ),
 ];
 
-fn class(facts: &Facts, relation: &Relation) -> Row {
+fn class(facts: &CatalogContext, relation: &Relation) -> Row {
     let (kind, method) = match relation.kind {
         Kind::Table => ("r", HEAP),
         Kind::View(_) => ("v", 0),
@@ -194,7 +194,7 @@ fn descriptions(relation: &Relation) -> impl Iterator<Item = Row> {
     all.filter_map(|(number, text)| Some(row! { objoid: relation.oid, objsubid: number, description: text? }))
 }
 
-fn indexes(facts: &Facts) -> Vec<Row> {
+fn indexes(facts: &CatalogContext) -> Vec<Row> {
     let rows = facts.indexes().map(|(relation, index)| {
         let (count, zeros) = (index.keys.len() as i64, array(index.keys.iter().map(|_| 0)));
         row! {
@@ -213,7 +213,7 @@ fn indexes(facts: &Facts) -> Vec<Row> {
     rows.collect()
 }
 
-fn constraints(facts: &Facts) -> Vec<Row> {
+fn constraints(facts: &CatalogContext) -> Vec<Row> {
     let rows = facts.constraints().map(|(relation, index, constraint)| {
         row! {
             oid: relation.oid + CONSTRAINT_OFFSET,
@@ -249,7 +249,7 @@ fn pg_type(known: &PgType, is_array: bool) -> Row {
     }
 }
 
-fn procedures(facts: &Facts) -> Vec<Row> {
+fn procedures(facts: &CatalogContext) -> Vec<Row> {
     let rows = facts.routines().map(|routine| {
         row! {
             oid: routine.oid,

@@ -3,7 +3,7 @@
 
 use super::{
     super::settings::SETTINGS,
-    DATABASE_OID, Facts,
+    DATABASE_OID, CatalogContext,
     relations::{Kind, Relation},
     table::{Row, Table, row, table},
 };
@@ -91,11 +91,11 @@ pub(super) const TABLES: &[Table] = &[
     ),
 ];
 
-fn stored_tables(facts: &Facts) -> impl Iterator<Item = &Relation> {
+fn stored_tables(facts: &CatalogContext) -> impl Iterator<Item = &Relation> {
     facts.relations().iter().filter(|relation| matches!(relation.kind, Kind::Table))
 }
 
-fn table_statistics(facts: &Facts) -> Vec<Row> {
+fn table_statistics(facts: &CatalogContext) -> Vec<Row> {
     let rows = stored_tables(facts).map(|table| {
         let rows = facts.usage(table).map_or(0, |usage| usage.rows as i64);
         row! { relid: table.oid, schemaname: table.namespace.name, relname: table.name.as_str(), n_live_tup: rows }
@@ -104,7 +104,7 @@ fn table_statistics(facts: &Facts) -> Vec<Row> {
 }
 
 /// Without MONITOR, a user sees only his own sessions.
-fn activities(facts: &Facts) -> Vec<Row> {
+fn activities(facts: &CatalogContext) -> Vec<Row> {
     let all = facts.sessions.activities().into_iter();
     let seen = all.filter(|(_, activity)| facts.may(Permission::Monitor) || activity.user == facts.user());
     let rows = seen.map(|(process, activity)| {

@@ -3,14 +3,14 @@
 
 use super::{
     super::{types, words::Tokens},
-    Facts, NAMESPACES,
+    CatalogContext, NAMESPACES,
     relations::quote_name,
 };
 use std::sync::Arc;
 use tollgate_sql::{Datum, ErrorKind, Function, SqlError, SqlType};
 
 /// The name of a type, the number of a name in its parts, and the name of a number.
-type ReferenceType = (&'static str, fn(&Facts, &[String]) -> Option<i64>, fn(&Facts, i64) -> Option<String>);
+type ReferenceType = (&'static str, fn(&CatalogContext, &[String]) -> Option<i64>, fn(&CatalogContext, i64) -> Option<String>);
 
 const REFERENCE_TYPES: [ReferenceType; 5] = [
     (
@@ -95,13 +95,13 @@ pub(super) fn type_named(name: &str) -> Option<SqlType> {
 }
 
 /// How a value of one of these types that is not NULL becomes its text.
-fn to_text(sql_type: SqlType) -> Option<impl Fn(&Facts, &Datum) -> Datum + use<>> {
+fn to_text(sql_type: SqlType) -> Option<impl Fn(&CatalogContext, &Datum) -> Datum + use<>> {
     let name_of = match sql_type {
         SqlType::Reference(kind) => Some(REFERENCE_TYPES.get(usize::from(kind))?.2),
         SqlType::Vector => None,
         _ => return None,
     };
-    Some(move |facts: &Facts, datum: &Datum| match (name_of, datum.integer()) {
+    Some(move |facts: &CatalogContext, datum: &Datum| match (name_of, datum.integer()) {
         (None, _) => datum.elements().iter().map(Datum::to_string).collect::<Vec<_>>().join(" ").into(),
         (Some(_), 0) => "-".into(),
         (Some(name_of), oid) => name_of(facts, oid).unwrap_or_else(|| oid.to_string()).into(),
@@ -109,7 +109,7 @@ fn to_text(sql_type: SqlType) -> Option<impl Fn(&Facts, &Datum) -> Datum + use<>
 }
 
 /// The number that a datum is, or that it names in the way of that type.
-pub(super) fn resolve(facts: &Facts, type_name: &str, datum: &Datum) -> Result<i64, SqlError> {
+pub(super) fn resolve(facts: &CatalogContext, type_name: &str, datum: &Datum) -> Result<i64, SqlError> {
     let Datum::Text(text) = datum else { return Ok(datum.integer()) };
     let (_, oid_of, _) = REFERENCE_TYPES[kind_named(type_name).expect("a name of REFERENCE_TYPES")];
     text.parse().ok().or_else(|| oid_of(facts, &name_parts(text))).ok_or_else(|| {
@@ -119,7 +119,7 @@ pub(super) fn resolve(facts: &Facts, type_name: &str, datum: &Datum) -> Result<i
 }
 
 /// A cast to one of these types, or from one of them to a text.
-pub(super) fn cast(facts: &Arc<Facts>, from: SqlType, to: &str) -> Option<Function> {
+pub(super) fn cast(facts: &Arc<CatalogContext>, from: SqlType, to: &str) -> Option<Function> {
     let facts = facts.clone();
     if let Some(to_text) = to_text(from).filter(|_| SqlType::named(to) == Some(SqlType::Text)) {
         return Some(Function::new(to, "any -> text", move |arguments| Ok(to_text(&facts, &arguments[0]))));
@@ -131,7 +131,7 @@ pub(super) fn cast(facts: &Arc<Facts>, from: SqlType, to: &str) -> Option<Functi
 }
 
 /// `to_regclass` and its like, which give NULL where a cast would fail.
-pub(super) fn lookup(facts: &Arc<Facts>, name: &str) -> Option<Function> {
+pub(super) fn lookup(facts: &Arc<CatalogContext>, name: &str) -> Option<Function> {
     let (facts, (type_name, ..)) = (facts.clone(), REFERENCE_TYPES[kind_named(name.strip_prefix("to_")?)?]);
     let code = move |arguments: &[Datum]| Ok(resolve(&facts, type_name, &arguments[0]).ok().into());
     Some(Function::new(name, "text -> bigint", code).giving(type_named(type_name)?))

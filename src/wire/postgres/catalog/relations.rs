@@ -1,7 +1,7 @@
 //! Tables, streams, views and indexes as PostgreSQL sees them: relations with numbers and names in lower
 //! case. It never knows: which table of the catalogue shows what of them.
 
-use super::{super::types, Facts, NAMESPACES, Namespace, PG_CATALOG, PUBLIC};
+use super::{super::types, CatalogContext, NAMESPACES, Namespace, PG_CATALOG, PUBLIC};
 use crate::status::storage::TableStatus;
 use tollgate_procedures::rights::Permission;
 use tollgate_schema::{
@@ -9,7 +9,7 @@ use tollgate_schema::{
     ddl,
     value::Value,
 };
-use tollgate_sql::{Column, Datum, PlanBudget, Setting, describe_view};
+use tollgate_sql::{Column, Datum, PlanBudget, PlanContext, describe_view};
 
 /// A table's number comes of its id, so it stays. Its indexes, their constraints and its columns' defaults
 /// have the numbers behind it.
@@ -207,7 +207,7 @@ fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
 
 /// A view that is not stored has no id, so its number comes of its name.
 fn query_view(catalog: &Catalog, view: &QueryView) -> Option<Relation> {
-    let columns = describe_view(view, &Setting::new(catalog), &PlanBudget::default()).ok()?;
+    let columns = describe_view(view, &PlanContext::new(catalog), &PlanBudget::default()).ok()?;
     Some(Relation {
         oid: QUERY_VIEW_OIDS + i64::from(crc32c::crc32c(view.name.as_bytes()) >> 4),
         name: view.name.to_lowercase(),
@@ -219,7 +219,7 @@ fn query_view(catalog: &Catalog, view: &QueryView) -> Option<Relation> {
     })
 }
 
-impl Facts {
+impl CatalogContext {
     /// In the order of their numbers.
     pub(super) fn relations(&self) -> &[Relation] {
         self.relations.get_or_init(|| {

@@ -1,10 +1,10 @@
 //! The procedures that a caller may call, and the users and roles that he may know of, with the numbers that
 //! PostgreSQL would give them. It never knows: a password's keys, a procedure's code.
 
-use super::{super::types, Facts, OWNER, OWNER_OID, relations::quote_name};
+use super::{super::types, CatalogContext, OWNER, OWNER_OID, relations::quote_name};
 use crate::security::accounts::Accounts;
 use tollgate_procedures::{
-    registry::Registered,
+    registry::RegisteredProcedure,
     rights::{Grant, Permission},
 };
 
@@ -49,8 +49,8 @@ fn is_admin(accounts: &Accounts, role: &str) -> bool {
     accounts.grants_of(role).is_some_and(|grants| grants.contains(&Grant::Permission(Permission::Admin)))
 }
 
-impl Facts {
-    fn as_routine(&self, registered: &Registered) -> Option<Routine> {
+impl CatalogContext {
+    fn as_routine(&self, registered: &RegisteredProcedure) -> Option<Routine> {
         let (catalog, procedure) = (self.registry.catalog(), &registered.procedure);
         let is_clients = !procedure.internal && !procedure.name.starts_with('@') && !registered.is_former();
         if !is_clients

@@ -1,7 +1,7 @@
 //! How a computed table is written down: its columns as a text, and rows that name only the columns in which
 //! they differ. It never knows: which tables there are.
 
-use super::{Facts, references};
+use super::{CatalogContext, references};
 use tollgate_sql::{Column, Datum, ResultSet, SqlType, cast};
 
 pub(super) type Row = Vec<(&'static str, Datum)>;
@@ -13,14 +13,14 @@ pub(super) struct Table {
     /// `name type=default, …`. Without a type it is a text. Without a default, a number is 0, a truth value
     /// is false, and the rest is NULL, as is a number whose type ends in `?`.
     columns: &'static str,
-    rows: fn(&Facts) -> Vec<Row>,
+    rows: fn(&CatalogContext) -> Vec<Row>,
 }
 
 pub(super) const fn table(
     name: &'static str,
     oid: i64,
     columns: &'static str,
-    rows: fn(&Facts) -> Vec<Row>,
+    rows: fn(&CatalogContext) -> Vec<Row>,
 ) -> Table {
     Table { name, oid, columns, rows }
 }
@@ -53,7 +53,7 @@ impl Table {
         self.columns.split(',').map(|text| column(text).0)
     }
 
-    pub(super) fn compute(&self, facts: &Facts) -> ResultSet {
+    pub(super) fn compute(&self, facts: &CatalogContext) -> ResultSet {
         let (columns, defaults): (Vec<Column>, Vec<Datum>) = self.columns.split(',').map(column).unzip();
         let fill = |row: Row| {
             let mut cells = defaults.clone();

@@ -13,7 +13,7 @@ use crate::{
     calls::CallError,
     os::clock,
     peers::cluster::{Cluster, Route},
-    sql::{self, Answer, Description, Reason, Refusal, Request},
+    sql::{self, StatementResult, Description, Reason, StatementError, Request},
 };
 use std::{pin::pin, sync::Arc};
 use tollgate_engine::failure::FailureKind;
@@ -37,7 +37,7 @@ pub(super) enum Mode {
 #[derive(Default)]
 pub(super) struct Output {
     pub(super) description: Description,
-    pub(super) answers: Vec<Answer>,
+    pub(super) answers: Vec<StatementResult>,
 }
 
 impl Session {
@@ -80,7 +80,7 @@ impl Session {
             .description)
     }
 
-    pub(super) async fn run_sql(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<Answer>> {
+    pub(super) async fn run_sql(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<StatementResult>> {
         Ok(self.run_on_leader(Mode::Run, sql, arguments).await?.answers)
     }
 
@@ -138,7 +138,7 @@ impl Session {
         described.map_err(|refusal| error_of(&refusal, sql))
     }
 
-    async fn execute_here(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<Answer>> {
+    async fn execute_here(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<StatementResult>> {
         let request = self.request(sql, arguments);
         let (cancellation, cancel_request) =
             (request.cancellation.clone(), self.registration.cancellation.notified());
@@ -164,7 +164,7 @@ impl Session {
     }
 }
 
-fn error_of(refusal: &Refusal, sql: &Sql) -> Error {
+fn error_of(refusal: &StatementError, sql: &Sql) -> Error {
     let Reason::Statement(error) = &refusal.reason else {
         return Error::new(code_of(&refusal.reason), refusal.to_string());
     };

@@ -22,7 +22,7 @@ use super::{
     types, value,
 };
 use crate::{
-    limits, memory_pool::Reservation, offload, os::clock, ports::port::Place, security::Caller,
+    limits, memory_pool::Reservation, offload, os::clock, ports::port::ConnectionSlot, security::Caller,
     sql::Description,
 };
 use engine::Arguments;
@@ -44,7 +44,7 @@ pub(super) struct Session {
     registration: Registration,
     link: Link,
     remote: Option<remote::Remote>,
-    place: Arc<Place>,
+    place: Arc<ConnectionSlot>,
     caller: Caller,
     /// There is one database, which answers to any name.
     database: String,
@@ -138,7 +138,7 @@ impl Session {
         context: Arc<PostgresContext>,
         sessions: Arc<Sessions>,
         link: Link,
-        place: Place,
+        place: ConnectionSlot,
         caller: Caller,
         startup: &Startup,
     ) -> Session {

@@ -28,7 +28,7 @@ use crate::{
     },
     ports::client::Client,
     security::Origin,
-    sql::{Answer, Description},
+    sql::{StatementResult, Description},
     wire::postgres::PostgresContext,
 };
 use serde::{Deserialize, Serialize};
@@ -168,16 +168,16 @@ impl Session {
         &self,
         link: &mut Link,
         heads: Vec<AnswerHead>,
-    ) -> io::Result<Result<Vec<Answer>>> {
+    ) -> io::Result<Result<Vec<StatementResult>>> {
         let mut answers = Vec::new();
         for head in heads {
             answers.push(match head {
-                AnswerHead::Change(rows) => Ok(Answer::Change { rows }),
-                AnswerHead::SchemaChange => Ok(Answer::SchemaChange),
+                AnswerHead::Change(rows) => Ok(StatementResult::Change { rows }),
+                AnswerHead::SchemaChange => Ok(StatementResult::SchemaChange),
                 AnswerHead::Rows(columns, count) => self.receive_rows(link, columns, count).await?,
             });
         }
-        let has_written = answers.iter().any(|answer| matches!(answer, Ok(Answer::Change { .. })));
+        let has_written = answers.iter().any(|answer| matches!(answer, Ok(StatementResult::Change { .. })));
         Ok(Result::from_iter(answers).map_err(|error| match has_written {
             true => Error::new(code::COMPLETION_UNKNOWN, format!("{error} (all statements are committed)")),
             false => error,
@@ -190,7 +190,7 @@ impl Session {
         link: &mut Link,
         columns: WireColumns,
         count: usize,
-    ) -> io::Result<Result<Answer>> {
+    ) -> io::Result<Result<StatementResult>> {
         let mut result = Ok((Vec::new(), self.context.memory_pool.reservation()));
         let mut buffer = self.context.memory_pool.reservation();
         for _ in 0..count {
@@ -203,7 +203,7 @@ impl Session {
             tokio::task::consume_budget().await;
         }
         Ok(match result {
-            Ok((rows, memory)) => Ok(Answer::Rows {
+            Ok((rows, memory)) => Ok(StatementResult::Rows {
                 rows: ResultSet { columns: columns.into(), rows },
                 age: Duration::ZERO,
                 memory,
@@ -262,10 +262,10 @@ impl Session {
 }
 
 async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>) -> io::Result<()> {
-    let head = |answer: &Answer| match answer {
-        Answer::Rows { rows, .. } => AnswerHead::Rows(rows.columns[..].into(), rows.rows.len()),
-        Answer::Change { rows } => AnswerHead::Change(*rows),
-        Answer::SchemaChange => AnswerHead::SchemaChange,
+    let head = |answer: &StatementResult| match answer {
+        StatementResult::Rows { rows, .. } => AnswerHead::Rows(rows.columns[..].into(), rows.rows.len()),
+        StatementResult::Change { rows } => AnswerHead::Change(*rows),
+        StatementResult::SchemaChange => AnswerHead::SchemaChange,
     };
     match (outcome, mode) {
         (None, _) => write_json(link, &Reply::ChannelClosed)?,
@@ -277,7 +277,7 @@ async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>
         (Some(Ok(Output { mut answers, .. })), Mode::Run) => {
             write_json(link, &Reply::Answers(answers.iter().map(head).collect()))?;
             for answer in &mut answers {
-                let Answer::Rows { rows, .. } = answer else { continue };
+                let StatementResult::Rows { rows, .. } = answer else { continue };
                 for row in std::mem::take(&mut rows.rows) {
                     link.replies.message(VALUES, |out| codec::write_values(out, &row));
                     link.flush_if_full().await?;

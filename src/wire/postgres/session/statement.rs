@@ -15,7 +15,7 @@ use super::{
     rows::{self, Cursor},
     unknown_portal, unknown_statement,
 };
-use crate::{limits, sql::Answer};
+use crate::{limits, sql::StatementResult};
 use std::ops::Range;
 use tollgate_sql::{Column, ResultSet, SqlType};
 
@@ -99,10 +99,10 @@ impl Session {
     }
 
     /// Tells the client of a change, or gives the rows that it is to get.
-    fn answer(&mut self, command: &Command, answer: Option<Answer>) -> Option<Cursor> {
+    fn answer(&mut self, command: &Command, answer: Option<StatementResult>) -> Option<Cursor> {
         let rows = match answer {
-            Some(Answer::Rows { rows, memory, .. }) => return Some(Cursor::new(rows, memory, "SELECT")),
-            Some(Answer::Change { rows, .. }) => rows,
+            Some(StatementResult::Rows { rows, memory, .. }) => return Some(Cursor::new(rows, memory, "SELECT")),
+            Some(StatementResult::Change { rows, .. }) => rows,
             _ => 0,
         };
         let tag = if let Command::Change { tag, .. } = command { tag } else { "SELECT 0" };
@@ -122,7 +122,7 @@ impl Session {
             return Err(Error::new(code::LIMIT_EXCEEDED, message));
         }
         match self.run_sql(sql, arguments).await?.pop() {
-            Some(Answer::Rows { rows, memory, .. }) => Ok(Cursor::new(rows, memory, "SELECT")),
+            Some(StatementResult::Rows { rows, memory, .. }) => Ok(Cursor::new(rows, memory, "SELECT")),
             _ => Err(Error::new(code::SYNTAX, "the statement gives no rows")),
         }
     }

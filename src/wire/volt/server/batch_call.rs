@@ -30,7 +30,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tollgate_engine::{
-    call::{Arrival, Batch, Call, Form, ReplySink},
+    call::{Arrival, Batch, Call, PayloadKind, ReplySink},
     failure::FailedCall,
 };
 use tollgate_procedures::registry::ProcedureId;
@@ -70,7 +70,7 @@ pub(super) async fn make(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], rec
     let count = rows.len();
     memory.force_resize(memory.bytes() + count * (size_of::<Call>() + size_of::<Answer>()));
     sink.facts.initiated.read(received_us, vec![(id, count as u32)]);
-    let gather = Arc::new(Gather {
+    let gather = Arc::new(ReplyCollector {
         sink: sink.clone(),
         handle: call.handle,
         received_us,
@@ -130,7 +130,7 @@ fn parameter_sets(params: &[u8]) -> Result<Vec<Vec<u8>>, String> {
 
 /// The calls for each executor, in their bytes; what is refused at the door is answered.
 fn sort(
-    gather: &Gather,
+    gather: &ReplyCollector,
     id: ProcedureId,
     batch: &Invocation<'_>,
     rows: Vec<Vec<u8>>,
@@ -155,7 +155,7 @@ fn sort(
                     handle,
                     procedure: id,
                     target,
-                    form: Form::Parameters,
+                    form: PayloadKind::Parameters,
                     parameters: 0..0,
                     identity: None,
                 };
@@ -170,7 +170,7 @@ fn sort(
 }
 
 /// Takes the replies to the calls of one batch call: the handle of each is its row's number.
-struct Gather {
+struct ReplyCollector {
     sink: Arc<CallSink>,
     handle: i64,
     received_us: u64,
@@ -194,7 +194,7 @@ impl Answers {
     }
 }
 
-impl Gather {
+impl ReplyCollector {
     /// Response frames, and rows whose calls failed; the last one that was waited for ends the batch call.
     fn take(&self, mut frames: &[u8], failed: impl IntoIterator<Item = (i64, SystemError)>) {
         let mut answers = self.answers.lock();
@@ -244,7 +244,7 @@ impl Gather {
     }
 }
 
-impl ReplySink for Gather {
+impl ReplySink for ReplyCollector {
     fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, _arrivals: &[Arrival]) {
         self.take(&frames, failed.into_iter().map(|(row, failure)| (row, failure.into())));
     }

@@ -5,7 +5,7 @@ use super::{VoltContext, writer::ConnectionSink};
 use crate::{
     calls::volt::{self, SystemError},
     os::clock,
-    status::connections::ConnectionFacts,
+    status::connections::ConnectionMetrics,
 };
 use std::sync::Arc;
 use tollgate_engine::{
@@ -20,7 +20,7 @@ use tollgate_schema::codec::status::Status;
 pub(super) struct CallSink {
     pub(super) context: Arc<VoltContext>,
     pub(super) connection: Arc<ConnectionSink>,
-    pub(super) facts: Arc<ConnectionFacts>,
+    pub(super) facts: Arc<ConnectionMetrics>,
     forwarded: Option<Forwarded>,
 }
 
@@ -28,7 +28,7 @@ impl CallSink {
     pub(super) fn new(
         context: Arc<VoltContext>,
         connection: Arc<ConnectionSink>,
-        facts: Arc<ConnectionFacts>,
+        facts: Arc<ConnectionMetrics>,
     ) -> CallSink {
         let forwarded = connection.channel.clone().map(|channel| Forwarded {
             channel,

@@ -4,23 +4,23 @@ use super::{
     VoltContext, batch_call,
     call_sink::CallSink,
     parameters::{self, Adapted},
-    system::{Front, SystemCalls},
+    system::{SystemState, SystemCalls},
     writer::ConnectionSink,
 };
 use crate::{
     calls::{
-        router::Refusal,
+        router::AdmissionError,
         volt::{SystemError, admit},
     },
     limits,
     node::mailbox::RunOn,
     security::Caller,
-    status::connections::ConnectionFacts,
+    status::connections::ConnectionMetrics,
     wire::volt::invocation::Invocation,
 };
 use bytes::BytesMut;
 use std::{io, ops::Range, sync::Arc};
-use tollgate_engine::call::{Batch, Call, Form};
+use tollgate_engine::call::{Batch, Call, PayloadKind};
 use tollgate_procedures::{Procedure, registry::ProcedureId, rules::Policy};
 use tollgate_schema::codec::{
     frame::{self, Frame},
@@ -45,9 +45,9 @@ type Lookup<'a> = Option<(&'a str, ProcedureId, Arc<Procedure>, Option<Arc<Polic
 
 impl Dispatcher {
     pub(super) fn new(
-        front: Arc<Front>,
+        front: Arc<SystemState>,
         sink: Arc<ConnectionSink>,
-        facts: Arc<ConnectionFacts>,
+        facts: Arc<ConnectionMetrics>,
         caller: Caller,
     ) -> Dispatcher {
         let context = sink.context.clone();
@@ -194,7 +194,7 @@ impl Dispatcher {
                     handle: call.handle,
                     procedure: id,
                     target,
-                    form: Form::Parameters,
+                    form: PayloadKind::Parameters,
                     parameters,
                     identity: None,
                 };
@@ -205,7 +205,7 @@ impl Dispatcher {
 
     async fn submit(&self, executor: usize, batch: Batch, by: RunOn) {
         if self.context.router.is_stopping() {
-            return self.sink.fail(batch.calls.iter().map(|call| (call.handle, (&Refusal::Stopping).into())));
+            return self.sink.fail(batch.calls.iter().map(|call| (call.handle, (&AdmissionError::Stopping).into())));
         }
         // An executor refuses only once it has stopped, and connections are cut before that.
         let _ = self.context.router.submit(executor, batch, by).await;

@@ -14,17 +14,17 @@ mod upstream;
 mod writer;
 
 pub(crate) use context::{SystemContext, VoltContext};
-pub(crate) use system::{Front, answer_node};
+pub(crate) use system::{SystemState, answer_node};
 
 use crate::{
     limits,
     peers::cluster::Cluster,
     ports::{
-        client::{Client, Voucher},
-        port::{Farewells, Reason},
+        client::{Client, ClientIdentity},
+        port::{RejectMessages, Reason},
     },
-    security::{Caller, LoginRefusal, Origin, Proof, Security},
-    status::{connections::ConnectionFacts, identity::NodeIdentity},
+    security::{Caller, LoginError, Origin, PasswordProof, Security},
+    status::{connections::ConnectionMetrics, identity::NodeIdentity},
     tls::Stream,
     wire::volt::{
         invocation::HANDLE_STOP_NOTICE,
@@ -44,45 +44,45 @@ use tollgate_schema::codec::{
 use writer::ConnectionSink;
 
 /// Accepts connections until the task is ended.
-pub(crate) async fn serve(listener: TcpListener, context: Arc<VoltContext>, front: Arc<Front>) {
+pub(crate) async fn serve(listener: TcpListener, context: Arc<VoltContext>, front: Arc<SystemState>) {
     let [no_place, no_tls] = [LoginFailure::TooManyConnections, LoginFailure::TlsRequired].map(|failure| {
         let mut farewell = Vec::new();
         failure.write(&mut farewell);
         farewell.into()
     });
     let port = context.port.clone();
-    port.accept(listener, Farewells { no_place, no_tls }, move |client| {
+    port.accept(listener, RejectMessages { no_place, no_tls }, move |client| {
         connection(client, context.clone(), front.clone())
     })
     .await;
 }
 
 /// Lists a connection as long as it lives.
-struct Listed(Arc<VoltContext>, Arc<ConnectionFacts>);
+struct Registration(Arc<VoltContext>, Arc<ConnectionMetrics>);
 
-impl Listed {
-    fn new(context: &Arc<VoltContext>, facts: &Arc<ConnectionFacts>) -> Listed {
+impl Registration {
+    fn new(context: &Arc<VoltContext>, facts: &Arc<ConnectionMetrics>) -> Registration {
         context.clients.open(facts);
-        Listed(context.clone(), facts.clone())
+        Registration(context.clone(), facts.clone())
     }
 }
 
-impl Drop for Listed {
+impl Drop for Registration {
     fn drop(&mut self) {
         self.0.clients.closed(self.1.id);
     }
 }
 
 /// Has the writer end after what it was given so far, whatever ends the connection.
-struct Finishing(Arc<ConnectionSink>);
+struct CloseOnDrop(Arc<ConnectionSink>);
 
-impl Drop for Finishing {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         self.0.finish();
     }
 }
 
-async fn connection(client: Client, context: Arc<VoltContext>, front: Arc<Front>) -> io::Result<()> {
+async fn connection(client: Client, context: Arc<VoltContext>, front: Arc<SystemState>) -> io::Result<()> {
     let Client { mut stream, place, voucher, is_relayed, channel } = client;
 
     let facts = context.clients.accepted(place.peer, stream.socket().local_addr()?);
@@ -105,7 +105,7 @@ async fn connection(client: Client, context: Arc<VoltContext>, front: Arc<Front>
     }
     if let Err(failure) = outcome {
         if failure == LoginFailure::Authentication {
-            LoginRefusal::delay().await;
+            LoginError::delay().await;
         }
         let reason = if failure == LoginFailure::TimedOut { Reason::Late } else { Reason::Login };
         place.refuse(reason, &failure.to_string());
@@ -116,10 +116,10 @@ async fn connection(client: Client, context: Arc<VoltContext>, front: Arc<Front>
     stream.flush().await?;
     place.logged_in();
     let (read_half, write_half) = stream.into_split();
-    let _listed = Listed::new(&context, &facts);
+    let _listed = Registration::new(&context, &facts);
     let (sink, outgoing) = ConnectionSink::new(context.clone(), facts.clone(), channel);
     let mut writer = tokio::spawn(writer::write_replies(write_half, outgoing, sink.clone()));
-    let finishing = Finishing(sink.clone());
+    let finishing = CloseOnDrop(sink.clone());
     let mut notice = tokio::task::JoinSet::new();
     if let Some(cluster) = context.cluster.clone().filter(|_| knows_stop_notice(version)) {
         notice.spawn(send_stop_notice(cluster, sink.clone()));
@@ -151,7 +151,7 @@ async fn send_stop_notice(cluster: Arc<Cluster>, sink: Arc<ConnectionSink>) {
 fn log_in(
     security: &Arc<Security>,
     login: LoginRequest<'_>,
-    voucher: &Voucher,
+    voucher: &ClientIdentity,
     is_relayed: bool,
 ) -> Option<Caller> {
     let origin = Origin::new("volt", voucher.address.ip());
@@ -166,7 +166,7 @@ fn log_in(
             Some(user.as_deref().and_then(vouched).unwrap_or_else(|| security.anonymous(origin)))
         }
         Some(name) if login.user.is_empty() => vouched(name),
-        _ => security.log_in(login.user, Proof::Password(login.password), origin).ok(),
+        _ => security.log_in(login.user, PasswordProof::Password(login.password), origin).ok(),
     }
 }
 

@@ -3,7 +3,7 @@
 //! does not know that key, and one of its own key may be given a key of a type that belongs elsewhere.
 
 use crate::{
-    calls::router::{CallRouter, Refusal},
+    calls::router::{CallRouter, AdmissionError},
     wire::volt::invocation::Invocation,
 };
 use tollgate_engine::call::Target;
@@ -37,14 +37,14 @@ pub(super) fn adapt(
     procedure: &Procedure,
     policy: Option<&Policy>,
     call: &Invocation<'_>,
-) -> Result<(Target, Adapted), Refusal> {
+) -> Result<(Target, Adapted), AdmissionError> {
     if let Some(set) = router.tokenize(policy, call.params)? {
         return Ok((router.target_of(procedure, &set, call.destination)?, Adapted::Replaced(set)));
     }
     match (procedure.kind, call.destination) {
         (Kind::Single { parameter: 0 }, Some(number)) if call.all_partitions => {
             let partition = u16::try_from(number).ok().filter(|&p| p < router.ring().partitions());
-            let partition = partition.ok_or(Refusal::NoSuchPartition(number))?;
+            let partition = partition.ok_or(AdmissionError::NoSuchPartition(number))?;
             let adapted = with_key_of(router.ring(), partition, &procedure.parameters[0], call.params)?;
             Ok((Target::Partition(partition), adapted))
         }
@@ -57,7 +57,7 @@ pub(super) fn adapt(
 }
 
 /// The key in front of a directed procedure's own parameters, if it is there, goes.
-fn without_key(own: usize, params: &[u8]) -> Result<Adapted, Refusal> {
+fn without_key(own: usize, params: &[u8]) -> Result<Adapted, AdmissionError> {
     let mut reader = ParamReader::new(params).map_err(ParameterError::from)?;
     if reader.total() != own + 1 {
         return Ok(Adapted::AsSent);
@@ -70,7 +70,7 @@ fn without_key(own: usize, params: &[u8]) -> Result<Adapted, Refusal> {
 }
 
 /// A key of another partition gives way to one of this partition, of the type that the procedure declares.
-fn with_key_of(ring: &Ring, partition: u16, key: &Parameter, params: &[u8]) -> Result<Adapted, Refusal> {
+fn with_key_of(ring: &Ring, partition: u16, key: &Parameter, params: &[u8]) -> Result<Adapted, AdmissionError> {
     let mut reader = ParamReader::new(params).map_err(ParameterError::from)?;
     let Some(raw) = reader.next_param().map_err(ParameterError::from)? else { return Ok(Adapted::AsSent) };
     if partition_of(ring, key.column_type, &raw) == Ok(partition) {

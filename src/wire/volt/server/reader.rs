@@ -1,15 +1,15 @@
 //! The reading half of a connection: what one socket read brings becomes one batch for each executor.
 
-use super::{dispatch::Dispatcher, relay::Relay, system::Front, writer::ConnectionSink};
+use super::{dispatch::Dispatcher, relay::Relay, system::SystemState, writer::ConnectionSink};
 use crate::{
     limits,
     memory_pool::{MemoryPool, Reservation},
     node::mailbox::RunOn,
     offload,
     os::clock,
-    ports::{client::read_large_frame, port::Place},
+    ports::{client::read_large_frame, port::ConnectionSlot},
     security::Caller,
-    status::connections::ConnectionFacts,
+    status::connections::ConnectionMetrics,
     tls::ReadHalf,
     wire::volt::invocation::Invocation,
 };
@@ -29,9 +29,9 @@ pub(super) async fn read_calls(
     mut socket: ReadHalf,
     mut begun: BytesMut,
     sink: Arc<ConnectionSink>,
-    front: &Arc<Front>,
-    facts: Arc<ConnectionFacts>,
-    place: &Place,
+    front: &Arc<SystemState>,
+    facts: Arc<ConnectionMetrics>,
+    place: &ConnectionSlot,
     caller: Caller,
 ) -> io::Result<()> {
     // Whoever never calls takes no large buffer.
@@ -111,20 +111,20 @@ async fn read_large_call(
     Ok(None)
 }
 
-struct Whole {
+struct CompleteFrames {
     /// How much of the buffer is whole frames.
     bytes: usize,
     /// What the frame behind them still needs.
     missing: usize,
 }
 
-fn whole_frames(buffer: &[u8]) -> io::Result<Whole> {
+fn whole_frames(buffer: &[u8]) -> io::Result<CompleteFrames> {
     let mut rest = buffer;
     loop {
         match frame::split(rest) {
             Ok(frame::Frame::Whole { rest: after, .. }) => rest = after,
             Ok(frame::Frame::Partial { missing }) => {
-                return Ok(Whole { bytes: buffer.len() - rest.len(), missing });
+                return Ok(CompleteFrames { bytes: buffer.len() - rest.len(), missing });
             }
             Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
         }

@@ -17,7 +17,7 @@ use crate::{
         cluster::{Cluster, NoRoute, Route},
         ticket::Ticket,
     },
-    ports::client::Voucher,
+    ports::client::ClientIdentity,
     wire::volt::invocation::Invocation,
 };
 use bytes::{Bytes, BytesMut};
@@ -37,7 +37,7 @@ pub(super) struct Relay {
     context: Arc<VoltContext>,
     cluster: Arc<Cluster>,
     sink: Arc<ConnectionSink>,
-    voucher: Voucher,
+    voucher: ClientIdentity,
     forwarder: Option<(mpsc::Sender<Calls>, JoinHandle<()>)>,
     /// Limits the bytes retained for resubmission.
     window: Arc<Semaphore>,
@@ -65,7 +65,7 @@ impl Relay {
     pub(super) fn new(
         context: Arc<VoltContext>,
         sink: Arc<ConnectionSink>,
-        voucher: Voucher,
+        voucher: ClientIdentity,
     ) -> Option<Relay> {
         let (cluster, window) =
             (context.cluster.clone()?, Arc::new(Semaphore::new(limits::FORWARDED_BYTES_MAX)));

@@ -13,7 +13,7 @@ use crate::{
         relay::Service,
         ticket::{Ticket, response_lost},
     },
-    ports::client::Voucher,
+    ports::client::ClientIdentity,
     tls::{ReadHalf, Stream, WriteHalf},
     wire::volt::login::{LoginReply, LoginRequest},
 };
@@ -51,7 +51,7 @@ pub(super) type Calls = (Vec<ForwardedCall>, Bytes);
 pub(super) struct Forwarder {
     pub(super) cluster: Arc<Cluster>,
     pub(super) sink: Arc<ConnectionSink>,
-    pub(super) voucher: Voucher,
+    pub(super) voucher: ClientIdentity,
     /// Closes when the client stops sending.
     pub(super) client: watch::Receiver<()>,
     /// By request ID, which is the order of arrival.

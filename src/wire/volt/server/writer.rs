@@ -7,7 +7,7 @@ use crate::{
     memory_pool::{OutOfMemory, Reservation},
     os::clock,
     sql::Cancellation,
-    status::connections::ConnectionFacts,
+    status::connections::ConnectionMetrics,
     tls::WriteHalf,
 };
 use crossbeam::queue::ArrayQueue;
@@ -46,7 +46,7 @@ pub(super) struct ConnectionSink {
     /// Buffers that were written, to be filled again.
     spare: ArrayQueue<Vec<u8>>,
     pub(super) context: Arc<VoltContext>,
-    facts: Arc<ConnectionFacts>,
+    facts: Arc<ConnectionMetrics>,
     /// Of all its statements, for when the peer has gone.
     pub(super) cancellation: Cancellation,
     /// Set if a follower forwards the calls. Their handles are then request IDs.
@@ -80,7 +80,7 @@ pub(super) struct Outgoing {
 impl ConnectionSink {
     pub(super) fn new(
         context: Arc<VoltContext>,
-        facts: Arc<ConnectionFacts>,
+        facts: Arc<ConnectionMetrics>,
         channel: Option<Arc<Channel>>,
     ) -> (Arc<ConnectionSink>, UnboundedReceiver<Outgoing>) {
         let (replies, outgoing) = unbounded_channel();

@@ -6,7 +6,7 @@ use tollgate_schema::types::Type;
 
 /// The cluster, its nodes and who leads what.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClusterFacts {
+pub struct ClusterInfo {
     pub cluster_id: u8,
     /// When the cluster was first started; equal on all nodes, told at login.
     pub start_ms: i64,
@@ -16,14 +16,14 @@ pub struct ClusterFacts {
     pub k_factor: u16,
     /// Clients have to log in.
     pub is_secured: bool,
-    pub nodes: Vec<NodeFacts>,
+    pub nodes: Vec<NodeInfo>,
     /// By partition number.
-    pub partitions: Vec<PartitionFacts>,
+    pub partitions: Vec<PartitionInfo>,
 }
 
 /// Where one partition lives.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionFacts {
+pub struct PartitionInfo {
     /// Node that leads it.
     pub leader: i32,
     /// Nodes that hold it, the leader among them.
@@ -32,7 +32,7 @@ pub struct PartitionFacts {
 
 /// One node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeFacts {
+pub struct NodeInfo {
     pub host_id: i32,
     pub hostname: String,
     /// Where clients reach it.

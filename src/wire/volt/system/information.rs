@@ -1,7 +1,7 @@
 //! `@SystemInformation([OVERVIEW | DEPLOYMENT | LICENSE])`: keys and values about each node and the cluster.
 
 use super::{
-    facts::{ClusterFacts, NodeFacts},
+    facts::{ClusterInfo, NodeInfo},
     read_params,
     tables::{INTEGER, ResultTables, STRING},
 };
@@ -40,7 +40,7 @@ impl Selector {
     }
 }
 
-pub fn answer(selector: Selector, cluster: &ClusterFacts, now_ms: i64) -> ResultTables {
+pub fn answer(selector: Selector, cluster: &ClusterInfo, now_ms: i64) -> ResultTables {
     match selector {
         Selector::Overview => overview(cluster, now_ms),
         Selector::Deployment => properties(deployment(cluster)),
@@ -48,7 +48,7 @@ pub fn answer(selector: Selector, cluster: &ClusterFacts, now_ms: i64) -> Result
     }
 }
 
-fn overview(cluster: &ClusterFacts, now_ms: i64) -> ResultTables {
+fn overview(cluster: &ClusterInfo, now_ms: i64) -> ResultTables {
     let rows = cluster
         .nodes
         .iter()
@@ -59,7 +59,7 @@ fn overview(cluster: &ClusterFacts, now_ms: i64) -> ResultTables {
     })
 }
 
-fn facts_of(node: &NodeFacts, cluster: &ClusterFacts, now_ms: i64) -> Vec<(&'static str, String)> {
+fn facts_of(node: &NodeInfo, cluster: &ClusterInfo, now_ms: i64) -> Vec<(&'static str, String)> {
     let full = cluster.partitions.iter().all(|p| p.replicas.len() > usize::from(cluster.k_factor));
     vec![
         ("HOSTNAME", node.hostname.clone()),
@@ -108,7 +108,7 @@ fn uptime(ms: i64) -> String {
 }
 
 /// The Java bulk loader computes the number of partitions from the first three, which must be whole numbers.
-fn deployment(cluster: &ClusterFacts) -> Vec<(&'static str, String)> {
+fn deployment(cluster: &ClusterInfo) -> Vec<(&'static str, String)> {
     let nodes = cluster.nodes.len().max(1);
     let copies = usize::from(cluster.k_factor) + 1;
     let this = cluster.nodes.first();
@@ -137,10 +137,10 @@ mod tests {
     use expect_test::expect;
 
     use super::{super::testing::*, *};
-    use crate::wire::volt::system::facts::PartitionFacts;
+    use crate::wire::volt::system::facts::PartitionInfo;
 
-    fn cluster() -> ClusterFacts {
-        let node = NodeFacts {
+    fn cluster() -> ClusterInfo {
+        let node = NodeInfo {
             host_id: 0,
             hostname: "north".into(),
             ip_address: "127.0.0.1".into(),
@@ -151,10 +151,10 @@ mod tests {
             version: "0.1.0".into(),
             start_ms: 1_000,
             state: "RUNNING".into(),
-            ..NodeFacts::default()
+            ..NodeInfo::default()
         };
-        let partitions = vec![PartitionFacts { leader: 0, replicas: vec![0] }; 4];
-        ClusterFacts { nodes: vec![node], partitions, ..ClusterFacts::default() }
+        let partitions = vec![PartitionInfo { leader: 0, replicas: vec![0] }; 4];
+        ClusterInfo { nodes: vec![node], partitions, ..ClusterInfo::default() }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use tollgate_schema::nearest::did_you_mean;
 
-use super::{Checked, Checker, Meaning};
+use super::{Checked, Checker, Resolved};
 use crate::rules::language::{
     budget::MeteredRegex,
     calendar::Zone,
@@ -11,7 +11,7 @@ use crate::rules::language::{
     network::Network,
     scalar::{Kind, Scalar},
     signatures::{Function, Parameter, SIGNATURES, Signature},
-    syntax::{Form, Name, Span, Syntax},
+    syntax::{SyntaxKind, Name, Span, Syntax},
     timetable::Timetable,
 };
 
@@ -51,13 +51,13 @@ impl Checker<'_> {
         let mut first = None;
         if let ("size", [of]) = (function.text, arguments) {
             first = match self.meaning(of)? {
-                Meaning::Rows(rows) => {
+                Resolved::Rows(rows) => {
                     return match self.of_rows(rows, function, &[], span)? {
-                        Meaning::Scalar(node) => Ok(node),
+                        Resolved::Scalar(node) => Ok(node),
                         other => Err(self.no_scalar(span, &other)),
                     };
                 }
-                Meaning::Scalar(node) => Some(node),
+                Resolved::Scalar(node) => Some(node),
                 other => return Err(self.no_scalar(of.span, &other)),
             };
         }
@@ -67,9 +67,9 @@ impl Checker<'_> {
 
     fn given(&mut self, of: &Syntax<'_>, span: Span) -> Checked<NodeId> {
         match self.meaning(of)? {
-            Meaning::Scalar(node) => self.node(Node::Given(node), Kind::Truth, span),
-            Meaning::Entity(entity) => self.asked(Node::Known(entity as u16), Kind::Truth, span),
-            Meaning::Rows(_) => {
+            Resolved::Scalar(node) => self.node(Node::Given(node), Kind::Truth, span),
+            Resolved::Entity(entity) => self.asked(Node::Known(entity as u16), Kind::Truth, span),
+            Resolved::Rows(_) => {
                 let text = self.text(of.span);
                 Err(self.error(span, format!("a history is always there; write {text}.size() > 0")))
             }
@@ -84,15 +84,15 @@ impl Checker<'_> {
         function: Name<'_>,
         arguments: &[Syntax<'_>],
         span: Span,
-    ) -> Checked<Meaning> {
-        if let Form::Name("math") = target.form {
-            return self.mathematics(function, arguments, span).map(Meaning::Scalar);
+    ) -> Checked<Resolved> {
+        if let SyntaxKind::Name("math") = target.form {
+            return self.mathematics(function, arguments, span).map(Resolved::Scalar);
         }
         match self.meaning(target)? {
-            Meaning::Rows(rows) => self.of_rows(rows, function, arguments, span),
-            Meaning::Scalar(node) => {
+            Resolved::Rows(rows) => self.of_rows(rows, function, arguments, span),
+            Resolved::Scalar(node) => {
                 let arguments: Vec<&Syntax<'_>> = [target].into_iter().chain(arguments).collect();
-                self.call(function, &arguments, Some(node), span).map(Meaning::Scalar)
+                self.call(function, &arguments, Some(node), span).map(Resolved::Scalar)
             }
             other => Err(self.no_scalar(target.span, &other)),
         }
@@ -129,7 +129,7 @@ impl Checker<'_> {
         };
         let mut nodes = Vec::with_capacity(arguments.len());
         for (position, argument) in arguments.iter().enumerate() {
-            let is_text = matches!(argument.form, Form::Text(_));
+            let is_text = matches!(argument.form, SyntaxKind::Text(_));
             nodes.push(match first.filter(|_| position == 0) {
                 Some(node) => Some(node),
                 None if is_ready(position) && is_text => None,
@@ -179,7 +179,7 @@ impl Checker<'_> {
     }
 
     fn pattern(&mut self, argument: &Syntax<'_>) -> Checked<NodeId> {
-        let Form::Text(text) = &argument.form else {
+        let SyntaxKind::Text(text) = &argument.form else {
             return Err(self.error(argument.span, "a regular expression is a text in quotes"));
         };
         if let Some(known) = self.patterns.get(text) {
@@ -209,7 +209,7 @@ impl Checker<'_> {
     }
 
     fn network(&mut self, argument: &Syntax<'_>) -> Checked<NodeId> {
-        let Form::Text(text) = &argument.form else {
+        let SyntaxKind::Text(text) = &argument.form else {
             return Err(self.error(argument.span, "a network is a text in quotes"));
         };
         let network = Network::parse(text).ok_or_else(|| {
@@ -219,7 +219,7 @@ impl Checker<'_> {
     }
 
     fn timetable(&mut self, argument: &Syntax<'_>) -> Checked<NodeId> {
-        let (Form::Text(name), span) = (&argument.form, argument.span) else {
+        let (SyntaxKind::Text(name), span) = (&argument.form, argument.span) else {
             return Err(self.error(argument.span, "a timetable is the name of a file in quotes"));
         };
         if let Some(known) = self.timetables.get(name) {
@@ -271,7 +271,7 @@ impl Checker<'_> {
 
     /// Where a time zone is, among the resources.
     pub(super) fn zone(&mut self, argument: &Syntax<'_>) -> Checked<u16> {
-        let Form::Text(name) = &argument.form else {
+        let SyntaxKind::Text(name) = &argument.form else {
             return Err(self.error(argument.span, "a time zone is a text in quotes: \"Europe/Berlin\""));
         };
         if let Some((_, known)) = self.zones.iter().find(|(other, _)| other == name) {
@@ -296,8 +296,8 @@ impl Checker<'_> {
         let mut numbers = Vec::with_capacity(arguments.len());
         for argument in arguments {
             match self.meaning(argument)? {
-                Meaning::Constants(items) if takes_many && arguments.len() == 1 => numbers.extend(items),
-                Meaning::Scalar(node) => numbers.push(node),
+                Resolved::Constants(items) if takes_many && arguments.len() == 1 => numbers.extend(items),
+                Resolved::Scalar(node) => numbers.push(node),
                 other => return Err(self.no_scalar(argument.span, &other)),
             }
         }

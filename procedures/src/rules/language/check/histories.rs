@@ -3,13 +3,13 @@
 
 use tollgate_schema::nearest::did_you_mean;
 
-use super::{Checked, Checker, Meaning};
+use super::{Checked, Checker, Resolved};
 use crate::rules::language::{
     calendar::UNITS,
-    code::{Aggregate, End, LEVELS_MAX, Node, NodeId, Step, TooLarge, Window},
+    code::{Aggregate, Reducer, LEVELS_MAX, Node, NodeId, Step, TooLarge, Window},
     scalar::{Kind, Scalar},
     spans,
-    syntax::{Form, Name, Operator, Span, Syntax},
+    syntax::{SyntaxKind, Name, Operator, Span, Syntax},
 };
 
 /// Rows of a history, or what they were mapped to, before anything is computed of them.
@@ -58,7 +58,7 @@ impl Checker<'_> {
         function: Name<'_>,
         arguments: &[Syntax<'_>],
         span: Span,
-    ) -> Checked<Meaning> {
+    ) -> Checked<Resolved> {
         if !METHODS.contains(&function.text) {
             let hint = match function.text {
                 "count" | "length" | "len" => "; did you mean size?".to_string(),
@@ -99,7 +99,7 @@ impl Checker<'_> {
             }
             "recent" => {
                 let count = match arguments {
-                    [Syntax { form: Form::Integer(count), .. }] => {
+                    [Syntax { form: SyntaxKind::Integer(count), .. }] => {
                         u32::try_from(*count).ok().filter(|n| *n > 0)
                     }
                     _ => None,
@@ -122,10 +122,10 @@ impl Checker<'_> {
                 let node = self.end_of_rows(rows, function, arguments, span)?;
                 // Not the aggregate below it: `all` asks for a row that fails, and `exists_one` counts.
                 self.see(span, node);
-                return Ok(Meaning::Scalar(node));
+                return Ok(Resolved::Scalar(node));
             }
         }
-        Ok(Meaning::Rows(rows))
+        Ok(Resolved::Rows(rows))
     }
 
     fn end_of_rows(
@@ -136,23 +136,23 @@ impl Checker<'_> {
         span: Span,
     ) -> Checked<NodeId> {
         match (function.text, arguments) {
-            ("size", []) => self.aggregate(rows, End::Size, Kind::Integer, span),
+            ("size", []) => self.aggregate(rows, Reducer::Size, Kind::Integer, span),
             ("exists", _) => {
                 let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
                 rows.steps.push(Step::Filter(condition));
-                self.aggregate(rows, End::Exists, Kind::Truth, span)
+                self.aggregate(rows, Reducer::Exists, Kind::Truth, span)
             }
             ("all", _) => {
                 let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
                 let fails = self.node(Node::Fails(condition), Kind::Truth, span)?;
                 rows.steps.push(Step::Filter(fails));
-                let exists = self.aggregate(rows, End::Exists, Kind::Truth, span)?;
+                let exists = self.aggregate(rows, Reducer::Exists, Kind::Truth, span)?;
                 self.node(Node::Not(exists), Kind::Truth, span)
             }
             ("exists_one", _) => {
                 let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
                 rows.steps.push(Step::Filter(condition));
-                let size = self.aggregate(rows, End::Size, Kind::Integer, span)?;
+                let size = self.aggregate(rows, Reducer::Size, Kind::Integer, span)?;
                 let one = self.constant(&Scalar::Integer(1), span)?;
                 self.node(Node::CompareIntegers(Operator::Equal, size, one), Kind::Truth, span)
             }
@@ -186,12 +186,12 @@ impl Checker<'_> {
         let kind = self.builder.code.kind(element);
         let is_amount = kind.is_number() || kind == Kind::Duration;
         let (end, result) = match name {
-            "sum" if is_amount => (End::Sum, kind),
-            "avg" if is_amount => (End::Average, if kind == Kind::Integer { Kind::Decimal } else { kind }),
-            "min" if kind != Kind::Truth => (End::Least, kind),
-            "max" if kind != Kind::Truth => (End::Greatest, kind),
-            "last" => (End::Newest, kind),
-            "first" => (End::Oldest, kind),
+            "sum" if is_amount => (Reducer::Sum, kind),
+            "avg" if is_amount => (Reducer::Average, if kind == Kind::Integer { Kind::Decimal } else { kind }),
+            "min" if kind != Kind::Truth => (Reducer::Least, kind),
+            "max" if kind != Kind::Truth => (Reducer::Greatest, kind),
+            "last" => (Reducer::Newest, kind),
+            "first" => (Reducer::Oldest, kind),
             _ => {
                 let message = format!("there is no {name}() of this: each element is {}", kind.described());
                 return Err(self.error(function.span, message));
@@ -213,12 +213,12 @@ impl Checker<'_> {
         }
         let element = self.column(rows.entity, rows.history, name, 0, span)?;
         rows.element = Some(element);
-        let end = if is_newest { End::OfNewestRow } else { End::OfOldestRow };
+        let end = if is_newest { Reducer::OfNewestRow } else { Reducer::OfOldestRow };
         let kind = self.builder.code.kind(element);
         self.aggregate(rows, end, kind, span).inspect(|node| self.see(span, *node))
     }
 
-    fn aggregate(&mut self, rows: Rows, end: End, kind: Kind, span: Span) -> Checked<NodeId> {
+    fn aggregate(&mut self, rows: Rows, end: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
         let described = &self.names.entities[rows.entity].histories[rows.history];
         let table = self.names.catalog.table(described.table);
         let time_offset = match table.layout.slots.get(described.time) {
@@ -247,7 +247,7 @@ impl Checker<'_> {
         arguments: &[Syntax<'_>],
         check: impl FnOnce(&mut Self, &Syntax<'_>) -> Checked<NodeId>,
     ) -> Checked<NodeId> {
-        let [Syntax { form: Form::Name(name), span, .. }, body] = arguments else {
+        let [Syntax { form: SyntaxKind::Name(name), span, .. }, body] = arguments else {
             let example = match function.text {
                 "map" => "map(e, e.amount)".to_owned(),
                 "sum" | "min" | "max" | "avg" | "first" | "last" => format!("{}(e, e.amount)", function.text),
@@ -266,8 +266,8 @@ impl Checker<'_> {
         self.depth += 1;
         let depth = self.depth;
         let meaning = match rows.element {
-            Some(node) => Meaning::Element { node, depth },
-            None => Meaning::Row { entity: rows.entity, history: rows.history, depth },
+            Some(node) => Resolved::Element { node, depth },
+            None => Resolved::Row { entity: rows.entity, history: rows.history, depth },
         };
         self.bound.push(((*name).to_owned(), meaning));
         let node = check(self, body);
@@ -282,7 +282,7 @@ impl Checker<'_> {
 
     fn time_span(&mut self, function: Name<'_>, arguments: &[Syntax<'_>]) -> Checked<i64> {
         let (micros, at) = match arguments {
-            [Syntax { form: Form::Text(text), span, .. }] => {
+            [Syntax { form: SyntaxKind::Text(text), span, .. }] => {
                 (spans::parse(text).map_err(|message| self.error(*span, message))?, *span)
             }
             [argument] => {
@@ -301,7 +301,7 @@ impl Checker<'_> {
     }
 
     fn calendar_unit(&mut self, function: Name<'_>, arguments: &[Syntax<'_>]) -> Checked<Window> {
-        let (Some(Syntax { form: Form::Text(text), span, .. }), 1..=2) = (arguments.first(), arguments.len())
+        let (Some(Syntax { form: SyntaxKind::Text(text), span, .. }), 1..=2) = (arguments.first(), arguments.len())
         else {
             return Err(self.usage(function, "this(\"day\"), or .this(\"day\", \"Europe/Berlin\")"));
         };

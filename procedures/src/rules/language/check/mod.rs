@@ -20,13 +20,13 @@ use rustc_hash::FxHashMap;
 use functions::PATTERNS_BYTES_MAX;
 
 use super::{
-    code::{Code, CodeBuilder, Node, NodeId, Origin, Seen, TooLarge},
+    code::{Code, CodeBuilder, Node, NodeId, Origin, Subexpression, TooLarge},
     error::ExpressionError,
     evaluate::Scope,
-    facts::NoFacts,
+    facts::NoInputs,
     names::Names,
     scalar::{Kind, Scalar},
-    syntax::{Form, Span, Syntax},
+    syntax::{SyntaxKind, Span, Syntax},
 };
 
 type Checked<T> = Result<T, ExpressionError>;
@@ -39,7 +39,7 @@ const SEEN_MAX: usize = 64;
 
 /// What a piece of an expression stands for.
 #[derive(Clone, Debug)]
-pub(super) enum Meaning {
+pub(super) enum Resolved {
     Scalar(NodeId),
     Entity(usize),
     Rows(Rows),
@@ -64,9 +64,9 @@ pub(super) enum Meaning {
 #[derive(Debug)]
 struct Definition {
     name: String,
-    meaning: Meaning,
+    meaning: Resolved,
     /// What it looks at, for explanations.
-    seen: Vec<Seen>,
+    seen: Vec<Subexpression>,
 }
 
 /// Everything that was compiled so far, and the text that is being read.
@@ -87,10 +87,10 @@ pub(super) struct Checker<'a> {
     /// What compiled regular expressions may still take.
     pattern_bytes_left: usize,
     /// Names that histories give to their rows, the innermost last.
-    bound: Vec<(String, Meaning)>,
+    bound: Vec<(String, Resolved)>,
     /// So many histories are around.
     depth: usize,
-    seen: Vec<Seen>,
+    seen: Vec<Subexpression>,
 }
 
 impl<'a> Checker<'a> {
@@ -135,7 +135,7 @@ impl<'a> Checker<'a> {
     pub(super) fn define(&mut self, name: &str, syntax: &Syntax<'_>) -> Checked<()> {
         self.check_new_name(name)?;
         let meaning = self.meaning(syntax)?;
-        if let Meaning::Null | Meaning::Lists = meaning {
+        if let Resolved::Null | Resolved::Lists = meaning {
             return Err(self.error(syntax.span, "this can't be given a name"));
         }
         let seen = self.take_seen(0);
@@ -144,7 +144,7 @@ impl<'a> Checker<'a> {
     }
 
     /// What was looked at since so many had been seen, in the order of the text.
-    pub(super) fn take_seen(&mut self, from: usize) -> Vec<Seen> {
+    pub(super) fn take_seen(&mut self, from: usize) -> Vec<Subexpression> {
         let mut seen = self.seen.split_off(from);
         seen.sort_by_key(|seen| (seen.origin.text, seen.origin.span.start));
         seen.dedup();
@@ -158,11 +158,11 @@ impl<'a> Checker<'a> {
     fn see(&mut self, span: Span, node: NodeId) {
         let code = &self.builder.code;
         if code.facet(node).levels == 0 && code.constant(node).is_none() {
-            self.add_seen(Seen { origin: self.origin(span), node });
+            self.add_seen(Subexpression { origin: self.origin(span), node });
         }
     }
 
-    fn add_seen(&mut self, seen: Seen) {
+    fn add_seen(&mut self, seen: Subexpression) {
         if self.seen.len() < SEEN_MAX && !self.seen.contains(&seen) {
             self.seen.push(seen);
         }
@@ -221,15 +221,15 @@ impl<'a> Checker<'a> {
     /// A single value.
     pub(super) fn scalar(&mut self, syntax: &Syntax<'_>) -> Checked<NodeId> {
         match self.meaning(syntax)? {
-            Meaning::Scalar(node) => Ok(node),
+            Resolved::Scalar(node) => Ok(node),
             other => Err(self.no_scalar(syntax.span, &other)),
         }
     }
 
-    fn no_scalar(&self, span: Span, meaning: &Meaning) -> ExpressionError {
+    fn no_scalar(&self, span: Span, meaning: &Resolved) -> ExpressionError {
         let text = self.text(span);
         let message = match meaning {
-            Meaning::Entity(entity) => {
+            Resolved::Entity(entity) => {
                 let entity = &self.names.entities[*entity];
                 let example = match entity.histories.first() {
                     Some(history) => format!("a history of it, as in {text}.{}", history.name),
@@ -237,25 +237,25 @@ impl<'a> Checker<'a> {
                 };
                 format!("`{text}` is no single value; name {example}")
             }
-            Meaning::Rows(rows) if rows.element.is_some() => {
+            Resolved::Rows(rows) if rows.element.is_some() => {
                 format!("`{text}` is a list; end it with .size(), .sum(), .max(), .exists(x, …) or the like")
             }
-            Meaning::Rows(_) => {
+            Resolved::Rows(_) => {
                 format!(
                     "`{text}` is a list of events; end it with .size(), .exists(e, …), .last().column or the like"
                 )
             }
-            Meaning::Row { .. } => format!("`{text}` is a whole row; name a column of it"),
-            Meaning::Element { .. } => {
+            Resolved::Row { .. } => format!("`{text}` is a whole row; name a column of it"),
+            Resolved::Element { .. } => {
                 format!("`{text}` can't be used inside of another history; write there what it stands for")
             }
-            Meaning::Lists => "lists are asked with `in`: merchant_id in lists.NAME".to_owned(),
-            Meaning::List(_) => format!("`{text}` is a list; ask it with `in`: merchant_id in {text}"),
-            Meaning::Constants(_) => {
+            Resolved::Lists => "lists are asked with `in`: merchant_id in lists.NAME".to_owned(),
+            Resolved::List(_) => format!("`{text}` is a list; ask it with `in`: merchant_id in {text}"),
+            Resolved::Constants(_) => {
                 "a list of values stands behind `in`: country in [\"AT\", \"DE\"]".to_owned()
             }
-            Meaning::Null => "null is no value here; given(x) asks whether there is one".to_owned(),
-            Meaning::Scalar(_) => "a value".to_owned(),
+            Resolved::Null => "null is no value here; given(x) asks whether there is one".to_owned(),
+            Resolved::Scalar(_) => "a value".to_owned(),
         };
         self.error(span, message)
     }
@@ -276,39 +276,39 @@ impl<'a> Checker<'a> {
         Err(self.error(syntax.span, format!("`{text}` is {}, not true or false{hint}", kind.described())))
     }
 
-    pub(super) fn meaning(&mut self, syntax: &Syntax<'_>) -> Checked<Meaning> {
+    pub(super) fn meaning(&mut self, syntax: &Syntax<'_>) -> Checked<Resolved> {
         let span = syntax.span;
         let node = match &syntax.form {
-            Form::Integer(number) => self.constant(&Scalar::Integer(*number), span)?,
-            Form::Number(text) => {
+            SyntaxKind::Integer(number) => self.constant(&Scalar::Integer(*number), span)?,
+            SyntaxKind::Number(text) => {
                 let number = self.number(text, span)?;
                 self.constant(&number, span)?
             }
-            Form::Text(text) => self.constant(&Scalar::Text(text.as_str().into()), span)?,
-            Form::Binary(bytes) => self.constant(&Scalar::Binary(bytes.as_slice().into()), span)?,
-            Form::Truth(truth) => self.constant(&Scalar::Truth(*truth), span)?,
-            Form::Null => return Ok(Meaning::Null),
-            Form::Name(name) => return self.name(name, span),
-            Form::Member(of, name) => return self.member(of, *name, span),
-            Form::Call { target: None, function, arguments } => self.function(*function, arguments, span)?,
-            Form::Call { target: Some(target), function, arguments } => {
+            SyntaxKind::Text(text) => self.constant(&Scalar::Text(text.as_str().into()), span)?,
+            SyntaxKind::Binary(bytes) => self.constant(&Scalar::Binary(bytes.as_slice().into()), span)?,
+            SyntaxKind::Truth(truth) => self.constant(&Scalar::Truth(*truth), span)?,
+            SyntaxKind::Null => return Ok(Resolved::Null),
+            SyntaxKind::Name(name) => return self.name(name, span),
+            SyntaxKind::Member(of, name) => return self.member(of, *name, span),
+            SyntaxKind::Call { target: None, function, arguments } => self.function(*function, arguments, span)?,
+            SyntaxKind::Call { target: Some(target), function, arguments } => {
                 return self.method(target, *function, arguments, span);
             }
-            Form::List(items) => {
+            SyntaxKind::List(items) => {
                 let items = items.iter().map(|item| self.scalar(item));
-                return Ok(Meaning::Constants(items.collect::<Checked<_>>()?));
+                return Ok(Resolved::Constants(items.collect::<Checked<_>>()?));
             }
-            Form::Not(of) => {
+            SyntaxKind::Not(of) => {
                 let of = self.truth(of)?;
                 self.node(Node::Not(of), Kind::Truth, span)?
             }
-            Form::Negative(of) => self.negative(of, span)?,
-            Form::Operation(operator, sides) => self.operation(*operator, &sides[0], &sides[1], span)?,
-            Form::Both(parts) => self.joined(parts, Node::And, span)?,
-            Form::Either(parts) => self.joined(parts, Node::Or, span)?,
-            Form::Choice(parts) => self.choice(&parts[..], span)?,
+            SyntaxKind::Negative(of) => self.negative(of, span)?,
+            SyntaxKind::Operation(operator, sides) => self.operation(*operator, &sides[0], &sides[1], span)?,
+            SyntaxKind::Both(parts) => self.joined(parts, Node::And, span)?,
+            SyntaxKind::Either(parts) => self.joined(parts, Node::Or, span)?,
+            SyntaxKind::Choice(parts) => self.choice(&parts[..], span)?,
         };
-        Ok(Meaning::Scalar(node))
+        Ok(Resolved::Scalar(node))
     }
 }
 
@@ -330,7 +330,7 @@ fn constant_of(code: &Code, id: NodeId) -> Option<Scalar<'static>> {
     if parts == 0 || parts != constants {
         return None;
     }
-    let value = Scope::new(code, &[], 0, &[], &NoFacts).scalar(id).ok()?;
+    let value = Scope::new(code, &[], 0, &[], &NoInputs).scalar(id).ok()?;
     let is_short = match &value {
         Scalar::Text(text) => text.len() <= CONSTANT_BYTES_MAX,
         Scalar::Binary(bytes) => bytes.len() <= CONSTANT_BYTES_MAX,

@@ -1,8 +1,8 @@
 //! The inputs of a model, and the name of its score.
 
-use super::{Checked, Checker, Definition, Meaning};
+use super::{Checked, Checker, Definition, Resolved};
 use crate::rules::language::{
-    code::{ModelCall, Node, Seen},
+    code::{ModelCall, Node, Subexpression},
     scalar::Kind,
     scores::ModelInput,
     syntax::{Span, Syntax},
@@ -13,7 +13,7 @@ impl Checker<'_> {
         let node = self.scalar(syntax)?;
         let kind = self.builder.code.kind(node);
         if kind.is_number() || kind == Kind::Truth {
-            return Ok(ModelInput(Seen { origin: self.origin(syntax.span), node }));
+            return Ok(ModelInput(Subexpression { origin: self.origin(syntax.span), node }));
         }
         let (text, kind) = (self.text(syntax.span), kind.described());
         let message = format!("`{text}` is {kind}; for a model, compare it or make a number of it");
@@ -29,7 +29,7 @@ impl Checker<'_> {
         let score = self.asked(node, Kind::Decimal, Span { start: 0, end: name.len() as u32 });
         let score = score.inspect_err(|_| drop(self.builder.code.models.pop()))?;
         self.builder.code.scores.push(score);
-        self.definitions.push(Definition { name, meaning: Meaning::Scalar(score), seen: Vec::new() });
+        self.definitions.push(Definition { name, meaning: Resolved::Scalar(score), seen: Vec::new() });
         Ok(())
     }
 }

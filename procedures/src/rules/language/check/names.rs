@@ -2,11 +2,11 @@
 
 use tollgate_schema::{catalog::TableDef, nearest::did_you_mean};
 
-use super::{Checked, Checker, Meaning};
+use super::{Checked, Checker, Resolved};
 use crate::rules::language::{
-    code::{Node, NodeId, Place},
+    code::{Node, NodeId, ColumnLocation},
     scalar::{Kind, Scalar},
-    syntax::{Form, Name, Span, Syntax},
+    syntax::{SyntaxKind, Name, Span, Syntax},
 };
 
 impl Checker<'_> {
@@ -24,10 +24,10 @@ impl Checker<'_> {
         }
     }
 
-    pub(super) fn name(&mut self, name: &str, span: Span) -> Checked<Meaning> {
+    pub(super) fn name(&mut self, name: &str, span: Span) -> Checked<Resolved> {
         if let Some((_, meaning)) = self.bound.iter().rev().find(|(bound, _)| bound == name) {
             return Ok(match meaning {
-                Meaning::Element { node, depth } if *depth == self.depth => Meaning::Scalar(*node),
+                Resolved::Element { node, depth } if *depth == self.depth => Resolved::Scalar(*node),
                 other => other.clone(),
             });
         }
@@ -35,7 +35,7 @@ impl Checker<'_> {
             let meaning = definition.meaning.clone();
             match meaning {
                 // What a condition looked at tells more than that it holds.
-                Meaning::Scalar(node) if self.builder.code.kind(node) != Kind::Truth => self.see(span, node),
+                Resolved::Scalar(node) if self.builder.code.kind(node) != Kind::Truth => self.see(span, node),
                 _ => definition.seen.clone().into_iter().for_each(|seen| self.add_seen(seen)),
             }
             return Ok(meaning);
@@ -44,14 +44,14 @@ impl Checker<'_> {
         if let Some((position, kind)) = self.variable(name) {
             let node = self.node(Node::Variable(position), kind, span)?;
             self.see(span, node);
-            return Ok(Meaning::Scalar(node));
+            return Ok(Resolved::Scalar(node));
         }
         if let Some(entity) = self.names.entities.iter().position(|entity| is_it(&entity.name)) {
-            return Ok(Meaning::Entity(entity));
+            return Ok(Resolved::Entity(entity));
         }
         match name {
-            "now" => self.node(Node::Now, Kind::Time, span).map(Meaning::Scalar),
-            "lists" => Ok(Meaning::Lists),
+            "now" => self.node(Node::Now, Kind::Time, span).map(Resolved::Scalar),
+            "lists" => Ok(Resolved::Lists),
             _ => Err(self.unknown(name, span)),
         }
     }
@@ -68,8 +68,8 @@ impl Checker<'_> {
         if self.faulty_names.iter().any(|faulty| faulty == name) {
             return self.error(span, format!("`{name}` has an error where it is defined"));
         }
-        let has_it = |(_, meaning): &&(String, Meaning)| {
-            let Meaning::Row { entity, history, .. } = meaning else { return false };
+        let has_it = |(_, meaning): &&(String, Resolved)| {
+            let Resolved::Row { entity, history, .. } = meaning else { return false };
             self.history_table(*entity, *history).column(name).is_some()
         };
         if let Some((row, _)) = self.bound.iter().rfind(has_it) {
@@ -83,27 +83,27 @@ impl Checker<'_> {
         self.error(span, format!("`{name}` is not known{}", did_you_mean(name, known)))
     }
 
-    pub(super) fn member(&mut self, of: &Syntax<'_>, name: Name<'_>, span: Span) -> Checked<Meaning> {
-        if let Form::Call { target: Some(target), function, arguments } = &of.form
+    pub(super) fn member(&mut self, of: &Syntax<'_>, name: Name<'_>, span: Span) -> Checked<Resolved> {
+        if let SyntaxKind::Call { target: Some(target), function, arguments } = &of.form
             && matches!(function.text, "last" | "first")
             && arguments.is_empty()
-            && let Meaning::Rows(rows) = self.meaning(target)?
+            && let Resolved::Rows(rows) = self.meaning(target)?
         {
-            return self.row_member(rows, function.text == "last", name, span).map(Meaning::Scalar);
+            return self.row_member(rows, function.text == "last", name, span).map(Resolved::Scalar);
         }
         match self.meaning(of)? {
-            Meaning::Entity(entity) => self.entity_member(entity, name, span),
-            Meaning::Row { entity, history, depth } => {
-                self.column(entity, history, name, self.depth - depth, span).map(Meaning::Scalar)
+            Resolved::Entity(entity) => self.entity_member(entity, name, span),
+            Resolved::Row { entity, history, depth } => {
+                self.column(entity, history, name, self.depth - depth, span).map(Resolved::Scalar)
             }
-            Meaning::Lists => {
+            Resolved::Lists => {
                 let found = self.names.lists.iter().position(|list| list.eq_ignore_ascii_case(name.text));
-                found.map(Meaning::List).ok_or_else(|| {
+                found.map(Resolved::List).ok_or_else(|| {
                     let hint = did_you_mean(name.text, self.names.lists.iter().map(String::as_str));
                     self.error(name.span, format!("there is no list `{}`{hint}", name.text))
                 })
             }
-            Meaning::Rows(rows) => {
+            Resolved::Rows(rows) => {
                 let text = self.text(of.span);
                 let message = match rows.element {
                     None => format!(
@@ -115,7 +115,7 @@ impl Checker<'_> {
                 };
                 Err(self.error(name.span, message))
             }
-            Meaning::Scalar(node) => {
+            Resolved::Scalar(node) => {
                 let (text, kind) = (self.text(of.span), self.builder.code.kind(node).described());
                 Err(self.error(name.span, format!("`{text}` is {kind} and has no `{}`", name.text)))
             }
@@ -145,21 +145,21 @@ impl Checker<'_> {
             );
         };
         let column_type = table.columns[column].column_type;
-        let place = Place::new(table.layout.slots[column], column_type);
+        let place = ColumnLocation::new(table.layout.slots[column], column_type);
         let column = Node::Column { level: level as u8, place, is_nullable: table.columns[column].nullable };
         self.node(column, Kind::of(column_type), span)
     }
 
-    fn entity_member(&mut self, entity: usize, name: Name<'_>, span: Span) -> Checked<Meaning> {
+    fn entity_member(&mut self, entity: usize, name: Name<'_>, span: Span) -> Checked<Resolved> {
         let described = &self.names.entities[entity];
         let is_it = |other: &str| other.eq_ignore_ascii_case(name.text);
         if let Some(history) = described.histories.iter().position(|history| is_it(&history.name)) {
-            return Ok(Meaning::Rows(self.rows(entity, history)));
+            return Ok(Resolved::Rows(self.rows(entity, history)));
         }
         if let Some(ledger) = described.ledgers.iter().position(|ledger| is_it(&ledger.name)) {
             let kind = if described.ledgers[ledger].is_tag { Kind::Truth } else { Kind::Integer };
             let node = Node::Balance { entity: entity as u16, ledger: ledger as u16 };
-            return self.asked(node, kind, span).map(Meaning::Scalar);
+            return self.asked(node, kind, span).map(Resolved::Scalar);
         }
         let table = described.row.map(|row| self.names.catalog.table(row));
         let column = table.and_then(|table| Some((table, table.column(name.text)?)));
@@ -174,7 +174,7 @@ impl Checker<'_> {
         };
         let described = &table.columns[column];
         let (column_type, default_now) = (described.column_type, described.default_now);
-        let place = Place::new(table.layout.slots[column], column_type);
+        let place = ColumnLocation::new(table.layout.slots[column], column_type);
         let value = described.default.clone();
         let default = if default_now {
             Some(self.node(Node::Now, Kind::Time, span)?)
@@ -182,7 +182,7 @@ impl Checker<'_> {
             Scalar::of(&value).map(|value| self.constant(&value, span)).transpose()?
         };
         let node = Node::EntityColumn { entity: entity as u16, place, default };
-        self.asked(node, Kind::of(column_type), span).map(Meaning::Scalar)
+        self.asked(node, Kind::of(column_type), span).map(Resolved::Scalar)
     }
 }
 

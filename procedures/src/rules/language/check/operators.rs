@@ -2,7 +2,7 @@
 
 use tollgate_schema::value::Decimal;
 
-use super::{Checked, Checker, Meaning};
+use super::{Checked, Checker, Resolved};
 use crate::rules::language::{
     code::{Node, NodeId},
     scalar::{Kind, Scalar},
@@ -94,11 +94,11 @@ impl Checker<'_> {
         }
         let is_comparison = operator.precedence() == 1;
         let (first, second) = (self.meaning(left)?, self.meaning(right)?);
-        if is_comparison && let (Meaning::Null, other) | (other, Meaning::Null) = (&first, &second) {
-            let side = if matches!(first, Meaning::Null) { right } else { left };
+        if is_comparison && let (Resolved::Null, other) | (other, Resolved::Null) = (&first, &second) {
+            let side = if matches!(first, Resolved::Null) { right } else { left };
             let not = if operator == Operator::Equal { "!" } else { "" };
             let message = match other {
-                Meaning::Scalar(_) => {
+                Resolved::Scalar(_) => {
                     format!("what is missing equals nothing; write {not}given({})", self.text(side.span))
                 }
                 _ => "null can't be compared".to_owned(),
@@ -106,8 +106,8 @@ impl Checker<'_> {
             return Err(self.error(span, message));
         }
         let (first, second) = match (first, second) {
-            (Meaning::Scalar(first), Meaning::Scalar(second)) => (first, second),
-            (Meaning::Scalar(_), other) => return Err(self.no_scalar(right.span, &other)),
+            (Resolved::Scalar(first), Resolved::Scalar(second)) => (first, second),
+            (Resolved::Scalar(_), other) => return Err(self.no_scalar(right.span, &other)),
             (other, _) => return Err(self.no_scalar(left.span, &other)),
         };
         if is_comparison {
@@ -121,8 +121,8 @@ impl Checker<'_> {
     fn is_in(&mut self, left: &Syntax<'_>, right: &Syntax<'_>, span: Span) -> Checked<NodeId> {
         let value = self.scalar(left)?;
         match self.meaning(right)? {
-            Meaning::List(list) => self.asked(Node::Listed { list: list as u16, value }, Kind::Truth, span),
-            Meaning::Constants(items) => {
+            Resolved::List(list) => self.asked(Node::Listed { list: list as u16, value }, Kind::Truth, span),
+            Resolved::Constants(items) => {
                 let mut parts = Vec::new();
                 for item in items {
                     parts.push(self.comparison(
@@ -138,12 +138,12 @@ impl Checker<'_> {
                     self.join(&parts, Node::Or, span)
                 }
             }
-            Meaning::Rows(rows) if rows.element.is_some() => {
+            Resolved::Rows(rows) if rows.element.is_some() => {
                 let text = self.text(right.span);
                 let message = format!("write {text}.exists(x, x == {})", self.text(left.span));
                 Err(self.error(right.span, message))
             }
-            Meaning::Scalar(node) if self.kind(node) == Kind::Text => {
+            Resolved::Scalar(node) if self.kind(node) == Kind::Text => {
                 let (part, whole) = (self.text(left.span), self.text(right.span));
                 Err(self.error(span, format!("to find a text in another, write {whole}.contains({part})")))
             }

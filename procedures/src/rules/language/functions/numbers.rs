@@ -4,7 +4,7 @@ use tollgate_schema::value::{Decimal, decimal::DECIMAL_ONE};
 
 use super::{Arguments, Function};
 use crate::rules::language::{
-    evaluate::{Absence, Outcome},
+    evaluate::{NoValue, Outcome},
     scalar::Scalar,
 };
 
@@ -37,7 +37,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
             number => converted(function, number),
         },
     };
-    result.ok_or(Absence::Overflow).map(Some)
+    result.ok_or(NoValue::Overflow).map(Some)
 }
 
 /// The number without a fraction.
@@ -73,7 +73,7 @@ fn of_text(function: Function, text: &str) -> Outcome<Option<Scalar<'static>>> {
         _ => text.parse().ok().map(Scalar::Decimal),
     };
     let is_enormous = || text.parse::<f64>().is_ok_and(|number| number.abs() >= i64::MAX as f64);
-    if number.is_none() && is_enormous() { Err(Absence::Overflow) } else { Ok(number) }
+    if number.is_none() && is_enormous() { Err(NoValue::Overflow) } else { Ok(number) }
 }
 
 /// Towards zero, when there is a fraction and no place for it.

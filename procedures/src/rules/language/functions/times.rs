@@ -5,7 +5,7 @@ use tollgate_schema::timestamp::{MICROS_PER_DAY, date_of, days_since_sunday, par
 use super::{Arguments, Function};
 use crate::rules::language::{
     code::Resource,
-    evaluate::{Absence, Outcome},
+    evaluate::{NoValue, Outcome},
     scalar::Scalar,
     spans,
 };
@@ -19,7 +19,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         }
         Scalar::Text(text) => return Ok(parse_moment(text.trim()).map(Scalar::Time)),
         Scalar::Integer(seconds) => {
-            return Ok(Some(Scalar::Time(seconds.checked_mul(MICROS_PER_SECOND).ok_or(Absence::Overflow)?)));
+            return Ok(Some(Scalar::Time(seconds.checked_mul(MICROS_PER_SECOND).ok_or(NoValue::Overflow)?)));
         }
         Scalar::Duration(micros) => return Ok(Some(of_duration(function, micros))),
         Scalar::Time(micros) => micros,

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::{
     code::NodeId,
-    evaluate::{Absence, Outcome, Scope},
+    evaluate::{NoValue, Outcome, Scope},
 };
 use feature::Feature;
 
@@ -92,7 +92,7 @@ impl Verdicts {
     /// The value, if there is one.
     #[inline(always)]
     fn known<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
-        outcome.inspect_err(|absence| self.has_overflow |= *absence == Absence::Overflow).ok()
+        outcome.inspect_err(|absence| self.has_overflow |= *absence == NoValue::Overflow).ok()
     }
 
     /// A condition is unknown once, and only if none of its cases holds.

@@ -8,7 +8,7 @@ use tollgate_schema::{
 };
 
 use crate::rules::language::{
-    Compiler, Entity, EventHistory, ExpressionId, Facts, Names, Observations, Program, Truth, Variable,
+    Compiler, Entity, EventHistory, ExpressionId, RuleInputs, Names, Observations, Program, Truth, Variable,
 };
 
 pub(super) const SECOND: i64 = 1_000_000;
@@ -32,7 +32,7 @@ pub(super) struct World {
     pub(super) lists: Vec<Vec<Value>>,
 }
 
-impl Facts for World {
+impl RuleInputs for World {
     fn is_known(&self, entity: usize) -> bool {
         !self.entities[entity].is_unknown
     }

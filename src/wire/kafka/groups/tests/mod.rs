@@ -64,7 +64,7 @@ pub(super) fn identity(generation: i32, member_id: &str) -> Identity {
     Identity { group: "g".into(), generation, member_id: member_id.into(), instance_id: None }
 }
 
-pub(super) fn joined(effects: &[Effect], waiter: u64) -> Option<Result<Joined, JoinError>> {
+pub(super) fn joined(effects: &[Effect], waiter: u64) -> Option<Result<JoinResult, JoinError>> {
     effects.iter().find_map(|effect| match effect {
         Effect::Joined { waiter: found, result } if *found == waiter => Some(result.clone()),
         _ => None,
@@ -98,8 +98,8 @@ pub(super) fn heartbeat(groups: &mut Groups, identity: &Identity, now_ms: u64) -
     *result
 }
 
-pub(super) fn leave(groups: &mut Groups, member_id: &str, now_ms: u64) -> (Vec<Left>, Vec<Effect>) {
-    groups.leave("g", vec![Leaving { member_id: member_id.into(), instance_id: None }], 8_888, now_ms);
+pub(super) fn leave(groups: &mut Groups, member_id: &str, now_ms: u64) -> (Vec<LeaveResult>, Vec<Effect>) {
+    groups.leave("g", vec![LeavingMember { member_id: member_id.into(), instance_id: None }], 8_888, now_ms);
     let effects = groups.drain();
     let left = effects.iter().find_map(|effect| match effect {
         Effect::Left { waiter: 8_888, members } => Some(members.clone()),

@@ -80,7 +80,7 @@ fn those_who_stay_share_what_a_leaver_had() {
     stable(&mut groups, 3, 0);
     groups.join(join_request(&id(2)), 0, 10, 0);
     groups.drain();
-    let leaving = |member_id: &str| Leaving { member_id: member_id.into(), instance_id: None };
+    let leaving = |member_id: &str| LeavingMember { member_id: member_id.into(), instance_id: None };
     groups.leave("g", vec![leaving(&id(1)), leaving("who"), leaving("")], 11, 0);
     let effects = groups.drain();
     let Some(Effect::Left { members, .. }) = effects.last() else { panic!("{effects:?}") };
@@ -88,7 +88,7 @@ fn those_who_stay_share_what_a_leaver_had() {
     assert_eq!(results, [Ok(()), Err(GroupError::UnknownMemberId), Err(GroupError::UnknownMemberId)]);
     assert_eq!(state_of(&groups), "PreparingRebalance");
     groups.leave("nowhere", vec![leaving("x")], 12, 0);
-    let refused = Left { member_id: "x".into(), instance_id: None, result: Err(GroupError::UnknownMemberId) };
+    let refused = LeaveResult { member_id: "x".into(), instance_id: None, result: Err(GroupError::UnknownMemberId) };
     assert_eq!(groups.drain(), [Effect::Left { waiter: 12, members: vec![refused] }]);
 }
 

@@ -138,7 +138,7 @@ fn an_absent_static_member_keeps_its_place_through_a_rebalance_until_its_session
 fn an_operator_sends_a_static_member_away_by_its_instance() {
     let mut groups = groups();
     with_static(&mut groups, false);
-    let leaving = |member_id: &str, instance_id: &str| Leaving {
+    let leaving = |member_id: &str, instance_id: &str| LeavingMember {
         member_id: member_id.into(),
         instance_id: Some(instance_id.into()),
     };

@@ -2,13 +2,13 @@
 //! the answers and refusals of [`crate::sql`] as VoltDB's clients know them. A text of several statements is
 //! answered with a table for each. It never knows how SQL is run.
 
-use super::front::Front;
+use super::front::SystemState;
 use crate::{
     calls::volt::SystemError,
     memory_pool::Reservation,
     offload,
     security::Caller,
-    sql::{self, Answer, Cancellation, Refusal, Request},
+    sql::{self, StatementResult, Cancellation, StatementError, Request},
     wire::volt::system::ResultTables,
 };
 use std::time::Duration;
@@ -27,7 +27,7 @@ const HEAD_BYTES_MAX: usize = 1024;
 
 /// `params`: the call's parameter set; `timeout_ms`: how long reading may take, if the caller says so.
 pub(super) async fn answer(
-    front: &Front,
+    front: &SystemState,
     caller: &Caller,
     params: &[u8],
     timeout_ms: Option<i32>,
@@ -39,9 +39,9 @@ pub(super) async fn answer(
         request.timeout = Some(Duration::from_millis(ms));
     }
     let answers = sql::run(&front.context.sql, caller, request).await?;
-    let bytes = |answer: &Answer| match answer {
-        Answer::Rows { rows, .. } if rows.rows.len() > 100 => usize::MAX,
-        Answer::Rows { rows, .. } => rows.rows.iter().flatten().map(Datum::bytes).sum(),
+    let bytes = |answer: &StatementResult| match answer {
+        StatementResult::Rows { rows, .. } if rows.rows.len() > 100 => usize::MAX,
+        StatementResult::Rows { rows, .. } => rows.rows.iter().flatten().map(Datum::bytes).sum(),
         _ => 0,
     };
     let bytes = answers.iter().map(bytes).fold(0, usize::saturating_add);
@@ -58,7 +58,7 @@ pub(super) enum Subject {
 
 /// A table of the plan's lines for each statement.
 pub(super) async fn explain(
-    front: &Front,
+    front: &SystemState,
     caller: &Caller,
     subject: Subject,
     params: &[u8],
@@ -98,7 +98,7 @@ pub(super) async fn explain(
         description
             .explanations
             .into_iter()
-            .map(|rows| Answer::Rows {
+            .map(|rows| StatementResult::Rows {
                 rows,
                 age: Duration::ZERO,
                 memory: front.context.memory_pool.reservation(),
@@ -107,17 +107,17 @@ pub(super) async fn explain(
     )
 }
 
-fn tables(answers: Vec<Answer>) -> Result<ResultTables, SystemError> {
+fn tables(answers: Vec<StatementResult>) -> Result<ResultTables, SystemError> {
     let mut tables = ResultTables::new();
     for answer in answers {
         tables = match answer {
-            Answer::Rows { rows, .. } => with_rows(tables, &rows),
-            Answer::Change { rows, .. } => tables.and(ResultTables::modified(rows as i64)),
-            Answer::SchemaChange => tables.and(ResultTables::status_ok()),
+            StatementResult::Rows { rows, .. } => with_rows(tables, &rows),
+            StatementResult::Change { rows, .. } => tables.and(ResultTables::modified(rows as i64)),
+            StatementResult::SchemaChange => tables.and(ResultTables::status_ok()),
         };
         if tables.tables().bytes.len() > FRAME_BYTES_MAX - HEAD_BYTES_MAX {
             let text = "the results together are longer than 50 MiB: narrow them by WHERE or LIMIT (all statements are done)";
-            return Err(Refusal::from(SqlError::new(ErrorKind::Limit, text)).into());
+            return Err(StatementError::from(SqlError::new(ErrorKind::Limit, text)).into());
         }
     }
     Ok(tables)
@@ -140,7 +140,7 @@ fn with_rows(tables: ResultTables, ResultSet { columns, rows }: &ResultSet) -> R
 }
 
 /// Reserves memory for the decoded parameters, and decodes them.
-async fn decode(front: &Front, params: &[u8]) -> Result<(Request, Reservation), SystemError> {
+async fn decode(front: &SystemState, params: &[u8]) -> Result<(Request, Reservation), SystemError> {
     let decode = async {
         let values = ParamReader::new(params).into_iter().flatten().map_while(Result::ok);
         let datums: usize =

@@ -1,6 +1,6 @@
 //! Facts of the cluster and of what can be called, gathered from what the node publishes.
 
-use super::front::Front;
+use super::front::SystemState;
 use crate::{
     config::Config,
     peers::profile::Profile,
@@ -10,26 +10,26 @@ use crate::{
     },
     wire::volt::{
         server::SystemContext,
-        system::facts::{ClusterFacts, NodeFacts, ParamInfo, PartitionFacts, ProcedureInfo, Routing},
+        system::facts::{ClusterInfo, NodeInfo, ParamInfo, PartitionInfo, ProcedureInfo, Routing},
     },
 };
 use std::net::{IpAddr, SocketAddr};
 use tollgate_procedures::{Kind, Registry, procedure::Procedure};
 
 /// Who leads what. Without a known leader it is this node, where calls wait for one.
-pub(super) fn topology(front: &Front) -> ClusterFacts {
+pub(super) fn topology(front: &SystemState) -> ClusterInfo {
     let context = &front.context;
     let host = context.replication.leadership().other.map_or(context.identity.host_id(), host_id);
     let mut nodes = match &context.cluster {
         Some(cluster) => cluster.for_clients().into_iter().map(node_of).collect(),
         None => {
-            vec![NodeFacts { host_id: host, start_ms: context.identity.started_ms, ..NodeFacts::default() }]
+            vec![NodeInfo { host_id: host, start_ms: context.identity.started_ms, ..NodeInfo::default() }]
         }
     };
     nodes.sort_by_key(|node| node.host_id);
     let partition =
-        PartitionFacts { leader: host, replicas: nodes.iter().map(|node| node.host_id).collect() };
-    ClusterFacts {
+        PartitionInfo { leader: host, replicas: nodes.iter().map(|node| node.host_id).collect() };
+    ClusterInfo {
         cluster_id: 0,
         is_secured: !context.security.is_open(),
         start_ms: context.identity.cluster_start_ms,
@@ -42,16 +42,16 @@ pub(super) fn topology(front: &Front) -> ClusterFacts {
 
 /// Everything of the cluster, as one client sees it. `local`: the address that client connected to, for that
 /// is one it can reach, whatever the node listens on.
-pub(super) fn cluster(front: &Front, local: SocketAddr) -> ClusterFacts {
+pub(super) fn cluster(front: &SystemState, local: SocketAddr) -> ClusterInfo {
     let mut cluster = topology(front);
     let own = cluster.nodes.iter_mut().filter(|node| node.host_id == front.context.identity.host_id());
-    own.for_each(|node| *node = NodeFacts { start_ms: node.start_ms, ..this_node(front, local) });
+    own.for_each(|node| *node = NodeInfo { start_ms: node.start_ms, ..this_node(front, local) });
     cluster
 }
 
 /// What clients need to connect to a node.
-fn node_of(profile: Profile) -> NodeFacts {
-    NodeFacts {
+fn node_of(profile: Profile) -> NodeInfo {
+    NodeInfo {
         host_id: host_id(profile.member),
         hostname: profile.volt.host.clone(),
         ip_address: profile.volt.host,
@@ -64,16 +64,16 @@ fn node_of(profile: Profile) -> NodeFacts {
         version: profile.version,
         start_ms: profile.started_ms,
         state: "RUNNING".to_string(),
-        ..NodeFacts::default()
+        ..NodeInfo::default()
     }
 }
 
-fn this_node(front: &Front, local: SocketAddr) -> NodeFacts {
+fn this_node(front: &SystemState, local: SocketAddr) -> NodeInfo {
     let context: &SystemContext = &front.context;
     let listen = context.config.listen.volt.ip();
     let machine = MachineStatus::gather(&context.config);
     let paused = context.router.is_paused();
-    NodeFacts {
+    NodeInfo {
         host_id: context.identity.host_id(),
         hostname: machine.hostname,
         ip_address: local.ip().to_canonical().to_string(),

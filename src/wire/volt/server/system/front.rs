@@ -14,7 +14,7 @@ use tollgate_procedures::registry::ProcedureId;
 use tollgate_schema::catalog::Catalog;
 
 /// The state that every caller of system procedures works on.
-pub(crate) struct Front {
+pub(crate) struct SystemState {
     pub(super) context: Arc<SystemContext>,
     pub(super) subscribers: Subscribers,
     pub(super) hostname: String,
@@ -31,11 +31,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Looks in an interval of latency and processor time: five seconds.
 const LOOKS_PER_INTERVAL: u32 = 10;
 
-impl Front {
-    pub(crate) fn new(context: Arc<SystemContext>) -> Arc<Front> {
+impl SystemState {
+    pub(crate) fn new(context: Arc<SystemContext>) -> Arc<SystemState> {
         let registry = context.router.registry();
         let procedures = Mutex::new((registry.catalog().clone(), Arc::new(facts::procedures(&registry))));
-        Arc::new(Front {
+        Arc::new(SystemState {
             context,
             subscribers: Subscribers::default(),
             hostname: process::hostname(),
@@ -56,7 +56,7 @@ impl Front {
     }
 
     /// Tells subscribers what changed and ends intervals, for ever.
-    pub(crate) async fn watch(self: Arc<Front>) {
+    pub(crate) async fn watch(self: Arc<SystemState>) {
         let mut every = tokio::time::interval(LOOK_EVERY);
         let mut looks = 0;
         loop {

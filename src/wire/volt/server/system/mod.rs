@@ -15,7 +15,7 @@ mod operations;
 mod stats;
 mod subscribers;
 
-pub(crate) use front::Front;
+pub(crate) use front::SystemState;
 pub(crate) use stats::answer_node;
 
 use super::writer::ConnectionSink;
@@ -27,9 +27,9 @@ use crate::{
     },
     offload,
     os::clock,
-    security::{Caller, Denial},
+    security::{Caller, PermissionDenied},
     sql::{Cancellation, system_procedures::SystemProcedures},
-    status::connections::ConnectionFacts,
+    status::connections::ConnectionMetrics,
     wire::volt::{
         invocation::Invocation,
         system::{
@@ -58,23 +58,23 @@ pub(super) struct SystemCalls {
 
 /// Where a call comes from.
 struct Scope {
-    front: Arc<Front>,
+    front: Arc<SystemState>,
     /// The address it connected to.
     local: SocketAddr,
     /// `None`: a caller without a connection of this port, which nobody can tell of changes.
     subscriber: Option<Arc<Subscriber>>,
 }
 
-impl SystemProcedures for Front {
+impl SystemProcedures for SystemState {
     fn is_read_only(&self, name: &str, first: Option<&Value>) -> bool {
         let known = NAMES.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         match known.map(|(_, procedure)| procedure) {
-            Some(Known::Slow(slow)) => match (slow(), first) {
-                (Slow::AdHoc, Some(Value::Varchar(text))) => tollgate_sql::only_reads(text),
-                (Slow::Explain(_), _) => true,
+            Some(SystemProcedure::Slow(slow)) => match (slow(), first) {
+                (AsyncProcedure::AdHoc, Some(Value::Varchar(text))) => tollgate_sql::only_reads(text),
+                (AsyncProcedure::Explain(_), _) => true,
                 _ => false,
             },
-            Some(Known::Pause(_)) => false,
+            Some(SystemProcedure::Pause(_)) => false,
             _ => true,
         }
     }
@@ -107,11 +107,11 @@ pub(super) fn is_about_this_node(name: &str) -> bool {
 /// What is answered at once, or what has to be waited for.
 enum Answer {
     Now(Result<ResultTables, SystemError>),
-    Later(Slow),
+    Later(AsyncProcedure),
 }
 
 /// System procedures that wait for executors, compute, or touch a disk.
-enum Slow {
+enum AsyncProcedure {
     /// `@SystemCatalog COLUMNS`, which plans every virtual view.
     Columns,
     Statistics(statistics::Request),
@@ -124,9 +124,9 @@ enum Slow {
 
 impl SystemCalls {
     pub(super) fn new(
-        front: Arc<Front>,
+        front: Arc<SystemState>,
         sink: Arc<ConnectionSink>,
-        client: Arc<ConnectionFacts>,
+        client: Arc<ConnectionMetrics>,
     ) -> SystemCalls {
         let subscriber = Some(front.subscribers.add(sink.clone()));
         SystemCalls { scope: Scope { front, local: client.local, subscriber }, sink }
@@ -163,28 +163,28 @@ impl Scope {
             return Answer::Now(Err(denial.into()));
         }
         let outcome = match procedure {
-            Known::Ping => Ok(ResultTables::new()),
-            Known::Subscribe => subscribe::answer(call.params).inspect(|_| self.told(Subscriber::subscribe)),
-            Known::Statistics => match statistics::Request::read(call.params) {
-                Ok(request) if self.is_slow(request) => return Answer::Later(Slow::Statistics(request)),
+            SystemProcedure::Ping => Ok(ResultTables::new()),
+            SystemProcedure::Subscribe => subscribe::answer(call.params).inspect(|_| self.told(Subscriber::subscribe)),
+            SystemProcedure::Statistics => match statistics::Request::read(call.params) {
+                Ok(request) if self.is_slow(request) => return Answer::Later(AsyncProcedure::Statistics(request)),
                 Ok(request) => Ok(self.statistics(request)),
                 Err(error) => Err(error),
             },
-            Known::SystemInformation => information::Selector::read(call.params).map(|selector| {
+            SystemProcedure::SystemInformation => information::Selector::read(call.params).map(|selector| {
                 let cluster = facts::cluster(&self.front, self.local);
                 information::answer(selector, &cluster, clock::wall_us() / 1000)
             }),
-            Known::SystemCatalog => match catalog::Selector::read(call.params) {
-                Ok(catalog::Selector::Columns) => return Answer::Later(Slow::Columns),
+            SystemProcedure::SystemCatalog => match catalog::Selector::read(call.params) {
+                Ok(catalog::Selector::Columns) => return Answer::Later(AsyncProcedure::Columns),
                 selector => selector.map(|selector| self.catalog(selector)),
             },
-            Known::GetPartitionKeys => partition_keys::answer(call.params, self.front.context.router.ring()),
-            Known::Pause(pause) => {
+            SystemProcedure::GetPartitionKeys => partition_keys::answer(call.params, self.front.context.router.ring()),
+            SystemProcedure::Pause(pause) => {
                 operations::pause(&self.front.context, pause);
-                return Answer::Later(Slow::ConfirmPause(pause));
+                return Answer::Later(AsyncProcedure::ConfirmPause(pause));
             }
-            Known::Slow(slow) => return Answer::Later(slow()),
-            Known::Refused(why) => Err(SystemError::graceful(format!("{name}: {why}"))),
+            SystemProcedure::Slow(slow) => return Answer::Later(slow()),
+            SystemProcedure::Refused(why) => Err(SystemError::graceful(format!("{name}: {why}"))),
         };
         Answer::Now(outcome)
     }
@@ -226,19 +226,19 @@ impl Scope {
     }
 }
 
-impl Slow {
+impl AsyncProcedure {
     /// `frame`: the call's, read before.
     async fn run(
         self,
-        front: &Arc<Front>,
+        front: &Arc<SystemState>,
         caller: &Caller,
         local: SocketAddr,
         frame: &Bytes,
         cancellation: &Cancellation,
     ) -> Result<ResultTables, SystemError> {
         match self {
-            Slow::Statistics(request) => stats::answer(front, local, request).await,
-            Slow::Columns => {
+            AsyncProcedure::Statistics(request) => stats::answer(front, local, request).await,
+            AsyncProcedure::Columns => {
                 let scope = Scope { front: front.clone(), local, subscriber: None };
                 Ok(front
                     .context
@@ -248,20 +248,20 @@ impl Slow {
                     .run(move || scope.catalog(catalog::Selector::Columns))
                     .await?)
             }
-            Slow::Explain(subject) => {
+            AsyncProcedure::Explain(subject) => {
                 let call = Invocation::read(frame).expect("it was read before");
                 ad_hoc::explain(front, caller, subject, call.params, cancellation).await
             }
-            Slow::AdHoc => {
+            AsyncProcedure::AdHoc => {
                 let call = Invocation::read(frame).expect("it was read before");
                 ad_hoc::answer(front, caller, call.params, call.query_timeout_ms, cancellation).await
             }
-            Slow::ConfirmPause(pause) => {
+            AsyncProcedure::ConfirmPause(pause) => {
                 let record = caller.begin_change(if pause { "@Pause" } else { "@Resume" }.to_string());
                 record.around(operations::confirm_pause(&front.context, pause)).await
             }
-            Slow::Quiesce => operations::quiesce(front).await,
-            Slow::SnapshotSave => {
+            AsyncProcedure::Quiesce => operations::quiesce(front).await,
+            AsyncProcedure::SnapshotSave => {
                 caller
                     .begin_change("@SnapshotSave".to_string())
                     .around(operations::snapshot_save(front))
@@ -273,7 +273,7 @@ impl Slow {
 
 /// What a name means.
 #[derive(Clone, Copy)]
-enum Known {
+enum SystemProcedure {
     Ping,
     Subscribe,
     Statistics,
@@ -281,34 +281,34 @@ enum Known {
     SystemCatalog,
     GetPartitionKeys,
     Pause(bool),
-    Slow(fn() -> Slow),
+    Slow(fn() -> AsyncProcedure),
     /// VoltDB has it; why it is not here.
     Refused(&'static str),
 }
 
-impl Known {
+impl SystemProcedure {
     /// What clients ask by themselves, to find nodes and procedures, needs no permission.
-    fn check(self, caller: &Caller, name: &str, params: &[u8]) -> Result<(), Denial> {
+    fn check(self, caller: &Caller, name: &str, params: &[u8]) -> Result<(), PermissionDenied> {
         let permission = match self {
-            Known::Statistics => match statistics::Request::read(params).map(|request| request.selector) {
+            SystemProcedure::Statistics => match statistics::Request::read(params).map(|request| request.selector) {
                 Ok(Selector::Topo | Selector::PartitionCount) => None,
                 _ => Some(Permission::Monitor),
             },
-            Known::SystemCatalog
+            SystemProcedure::SystemCatalog
                 if matches!(catalog::Selector::read(params), Ok(catalog::Selector::Schema)) =>
             {
                 Some(Permission::SqlRead)
             }
-            Known::Slow(slow) if matches!(slow(), Slow::AdHoc | Slow::Explain(_)) => {
+            SystemProcedure::Slow(slow) if matches!(slow(), AsyncProcedure::AdHoc | AsyncProcedure::Explain(_)) => {
                 Some(Permission::SqlRead)
             }
-            Known::Slow(_) | Known::Pause(_) => Some(Permission::Operate),
-            Known::Ping
-            | Known::Subscribe
-            | Known::SystemInformation
-            | Known::SystemCatalog
-            | Known::GetPartitionKeys
-            | Known::Refused(_) => None,
+            SystemProcedure::Slow(_) | SystemProcedure::Pause(_) => Some(Permission::Operate),
+            SystemProcedure::Ping
+            | SystemProcedure::Subscribe
+            | SystemProcedure::SystemInformation
+            | SystemProcedure::SystemCatalog
+            | SystemProcedure::GetPartitionKeys
+            | SystemProcedure::Refused(_) => None,
         };
         match permission {
             Some(permission) => caller.require(permission, format_args!("call {name}")),
@@ -322,39 +322,39 @@ const COMPILED_IN: &str = "there are no Java classes here: write procedures in S
 const BY_SIGNAL: &str = "end the server by SIGTERM; it makes everything durable first";
 const BY_ITSELF: &str = "snapshots are the server's own: it loads the newest when it starts";
 
-const NAMES: [(&str, Known); 26] = [
-    ("@Ping", Known::Ping),
-    ("@Subscribe", Known::Subscribe),
-    ("@Statistics", Known::Statistics),
-    ("@SystemInformation", Known::SystemInformation),
-    ("@SystemCatalog", Known::SystemCatalog),
-    ("@GetPartitionKeys", Known::GetPartitionKeys),
-    ("@AdHoc", Known::Slow(|| Slow::AdHoc)),
-    ("@AdHocLarge", Known::Slow(|| Slow::AdHoc)),
-    ("@Quiesce", Known::Slow(|| Slow::Quiesce)),
-    ("@SnapshotSave", Known::Slow(|| Slow::SnapshotSave)),
-    ("@Pause", Known::Pause(true)),
-    ("@Resume", Known::Pause(false)),
-    ("@Explain", Known::Slow(|| Slow::Explain(ad_hoc::Subject::Statements))),
-    ("@ExplainProc", Known::Slow(|| Slow::Explain(ad_hoc::Subject::Procedure))),
-    ("@ExplainView", Known::Slow(|| Slow::Explain(ad_hoc::Subject::View))),
-    ("@UpdateClasses", Known::Refused(COMPILED_IN)),
-    ("@UpdateApplicationCatalog", Known::Refused(COMPILED_IN)),
-    ("@UpdateSettings", Known::Refused("settings are read from the configuration file at the start")),
-    ("@UpdateLogging", Known::Refused("logging is set by the environment at the start")),
-    ("@SnapshotRestore", Known::Refused(BY_ITSELF)),
-    ("@SnapshotScan", Known::Refused(BY_ITSELF)),
-    ("@SnapshotDelete", Known::Refused(BY_ITSELF)),
-    ("@Shutdown", Known::Refused(BY_SIGNAL)),
-    ("@PrepareShutdown", Known::Refused(BY_SIGNAL)),
-    ("@StopNode", Known::Refused(BY_SIGNAL)),
-    ("@SwapTables", Known::Refused("tables cannot be swapped")),
+const NAMES: [(&str, SystemProcedure); 26] = [
+    ("@Ping", SystemProcedure::Ping),
+    ("@Subscribe", SystemProcedure::Subscribe),
+    ("@Statistics", SystemProcedure::Statistics),
+    ("@SystemInformation", SystemProcedure::SystemInformation),
+    ("@SystemCatalog", SystemProcedure::SystemCatalog),
+    ("@GetPartitionKeys", SystemProcedure::GetPartitionKeys),
+    ("@AdHoc", SystemProcedure::Slow(|| AsyncProcedure::AdHoc)),
+    ("@AdHocLarge", SystemProcedure::Slow(|| AsyncProcedure::AdHoc)),
+    ("@Quiesce", SystemProcedure::Slow(|| AsyncProcedure::Quiesce)),
+    ("@SnapshotSave", SystemProcedure::Slow(|| AsyncProcedure::SnapshotSave)),
+    ("@Pause", SystemProcedure::Pause(true)),
+    ("@Resume", SystemProcedure::Pause(false)),
+    ("@Explain", SystemProcedure::Slow(|| AsyncProcedure::Explain(ad_hoc::Subject::Statements))),
+    ("@ExplainProc", SystemProcedure::Slow(|| AsyncProcedure::Explain(ad_hoc::Subject::Procedure))),
+    ("@ExplainView", SystemProcedure::Slow(|| AsyncProcedure::Explain(ad_hoc::Subject::View))),
+    ("@UpdateClasses", SystemProcedure::Refused(COMPILED_IN)),
+    ("@UpdateApplicationCatalog", SystemProcedure::Refused(COMPILED_IN)),
+    ("@UpdateSettings", SystemProcedure::Refused("settings are read from the configuration file at the start")),
+    ("@UpdateLogging", SystemProcedure::Refused("logging is set by the environment at the start")),
+    ("@SnapshotRestore", SystemProcedure::Refused(BY_ITSELF)),
+    ("@SnapshotScan", SystemProcedure::Refused(BY_ITSELF)),
+    ("@SnapshotDelete", SystemProcedure::Refused(BY_ITSELF)),
+    ("@Shutdown", SystemProcedure::Refused(BY_SIGNAL)),
+    ("@PrepareShutdown", SystemProcedure::Refused(BY_SIGNAL)),
+    ("@StopNode", SystemProcedure::Refused(BY_SIGNAL)),
+    ("@SwapTables", SystemProcedure::Refused("tables cannot be swapped")),
 ];
 
 fn unknown(name: &str) -> SystemError {
     // An outside text as long as it likes is not repeated whole.
     let shown: String = name.chars().take(NAME_CHARS_SHOWN).collect();
-    let known = NAMES.iter().filter(|(_, known)| !matches!(known, Known::Refused(_)));
+    let known = NAMES.iter().filter(|(_, known)| !matches!(known, SystemProcedure::Refused(_)));
     let hint = did_you_mean(name, known.map(|(name, _)| *name));
     SystemError { status: Status::UnexpectedFailure, text: format!("Procedure {shown} was not found{hint}") }
 }

@@ -1,6 +1,6 @@
 //! What operators ask for: `@Quiesce`, `@SnapshotSave`, `@Pause`, `@Resume`.
 
-use super::front::Front;
+use super::front::SystemState;
 use crate::{
     calls::volt::SystemError,
     limits,
@@ -32,7 +32,7 @@ pub(super) async fn confirm_pause(context: &SystemContext, pause: bool) -> Resul
 
 /// Waits until everything that was answered, or is on its way to be, is committed and durable: then views of
 /// it can be had.
-pub(super) async fn quiesce(front: &Arc<Front>) -> Result<ResultTables, SystemError> {
+pub(super) async fn quiesce(front: &Arc<SystemState>) -> Result<ResultTables, SystemError> {
     let context = front.context.clone();
     let longest = Duration::from_millis(limits::QUIESCE_MAX_MS);
     let frozen =
@@ -42,7 +42,7 @@ pub(super) async fn quiesce(front: &Arc<Front>) -> Result<ResultTables, SystemEr
 
 /// Takes a snapshot now and waits for it, whatever the call says of where and how: the server knows its
 /// directory.
-pub(super) async fn snapshot_save(front: &Arc<Front>) -> Result<ResultTables, SystemError> {
+pub(super) async fn snapshot_save(front: &Arc<SystemState>) -> Result<ResultTables, SystemError> {
     let context = front.context.clone();
     let taken = front.context.sql.slots.clone().run(move || context.snapshots.take()).await?;
     let saved = snapshot_save::Saved { error: taken.map_err(|error| unavailable(&error))?.err() };

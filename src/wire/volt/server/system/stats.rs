@@ -1,7 +1,7 @@
 //! What `@Statistics` may be asked about this node, as VoltDB tells it, for one question. In a cluster the
 //! node that is asked has the others gather theirs.
 
-use super::{facts, front::Front};
+use super::{facts, front::SystemState};
 use crate::{
     calls::volt::SystemError,
     os::clock,
@@ -9,7 +9,7 @@ use crate::{
     status::{
         call_stats::Calls,
         calls::RecentLatency,
-        connections::ConnectionFacts,
+        connections::ConnectionMetrics,
         node_status::{self, MachineStatus, PortsStatus, ProcessStatus},
         storage::{StorageStatus, TableStatus},
     },
@@ -44,7 +44,7 @@ const QUESTION_MAX: Duration = Duration::from_secs(3);
 
 /// The rows of this node, then those of the others that answer, in the order of their host ids.
 pub(super) async fn answer(
-    front: &Arc<Front>,
+    front: &Arc<SystemState>,
     local: SocketAddr,
     request: Request,
 ) -> Result<ResultTables, SystemError> {
@@ -68,14 +68,14 @@ pub(super) async fn answer(
 }
 
 /// Tells another node this one's part. That node has checked the caller's permission.
-pub(crate) async fn answer_node(front: Arc<Front>, stream: Stream) -> anyhow::Result<()> {
+pub(crate) async fn answer_node(front: Arc<SystemState>, stream: Stream) -> anyhow::Result<()> {
     let (mut link, slots) = (Link::new(stream), front.context.sql.slots.clone());
     let request = tokio::time::timeout(QUESTION_MAX, link.receive_json()).await??;
     Ok(link.send_json(&slots.run(move || gather(&front, request)).await?).await?)
 }
 
-/// May block: see [`Front`].
-pub(super) fn gather(front: &Front, request: Request) -> NodeStats {
+/// May block: see [`SystemState`].
+pub(super) fn gather(front: &SystemState, request: Request) -> NodeStats {
     let context: &SystemContext = &front.context;
     let now_ms = clock::wall_us() / 1000;
     let mut stats = NodeStats {
@@ -189,7 +189,7 @@ fn indexes(partition: u16, def: &TableDef, taken: &TableStatus) -> Vec<IndexStat
 
 /// A row for each procedure that was called and each executor; an executor stands under the first of its
 /// partitions.
-fn procedures(front: &Front, since_last_time: bool) -> Vec<ProcedureStats> {
+fn procedures(front: &SystemState, since_last_time: bool) -> Vec<ProcedureStats> {
     let counted = front.context.board.counters();
     let shown = if since_last_time {
         let mut before = front.counted.lock();
@@ -239,7 +239,7 @@ fn size(range: counters::Range, calls: u64) -> SizeStats {
 }
 
 /// A row for each procedure that was called and each open connection that called it.
-fn initiators(front: &Front, since_last_time: bool) -> Vec<InitiatorStats> {
+fn initiators(front: &SystemState, since_last_time: bool) -> Vec<InitiatorStats> {
     let connections = front.context.clients.list();
     let counted: BTreeMap<_, _> = connections
         .iter()
@@ -273,7 +273,7 @@ fn initiators(front: &Front, since_last_time: bool) -> Vec<InitiatorStats> {
     shown.collect()
 }
 
-fn hostname(facts: &ConnectionFacts) -> String {
+fn hostname(facts: &ConnectionMetrics) -> String {
     facts.peer.ip().to_canonical().to_string()
 }
 
@@ -292,7 +292,7 @@ fn latency(recent: &RecentLatency) -> LatencyStats {
     }
 }
 
-fn connection(facts: &ConnectionFacts) -> ConnectionStats {
+fn connection(facts: &ConnectionMetrics) -> ConnectionStats {
     let get = |figure: &std::sync::atomic::AtomicU64| figure.load(Ordering::Relaxed);
     let (calls, bytes) = (get(&facts.calls_read), get(&facts.bytes_read));
     let (made, written) = (get(&facts.replies_made), get(&facts.replies_written));

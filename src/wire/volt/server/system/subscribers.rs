@@ -6,7 +6,7 @@ use crate::wire::volt::{
     invocation::{HANDLE_PUSH_PROCEDURES, HANDLE_PUSH_TOPOLOGY},
     system::{
         catalog,
-        facts::{ClusterFacts, NodeStats, PartitionFacts, ProcedureInfo},
+        facts::{ClusterInfo, NodeStats, PartitionInfo, ProcedureInfo},
         statistics::{self, Request, Selector},
     },
 };
@@ -21,12 +21,12 @@ pub(super) struct Subscribers(Mutex<Vec<Weak<Subscriber>>>);
 /// One connection.
 pub(super) struct Subscriber {
     sink: Arc<ConnectionSink>,
-    told: Mutex<Told>,
+    told: Mutex<SentVersions>,
 }
 
 /// What a connection knows.
 #[derive(Default)]
-struct Told {
+struct SentVersions {
     subscribed: bool,
     topology: Option<Topology>,
     procedures: Option<Arc<Vec<ProcedureInfo>>>,
@@ -36,13 +36,13 @@ struct Told {
 #[derive(Clone, PartialEq, Eq)]
 struct Topology {
     coordinator: i32,
-    partitions: Vec<PartitionFacts>,
+    partitions: Vec<PartitionInfo>,
     /// A node may be back before anybody has missed it. Clients connect to it again only after a push.
     starts_ms: Vec<i64>,
 }
 
 impl Topology {
-    fn of(cluster: &ClusterFacts) -> Topology {
+    fn of(cluster: &ClusterInfo) -> Topology {
         let starts_ms = cluster.nodes.iter().map(|node| node.start_ms).collect();
         Topology { coordinator: cluster.coordinator, partitions: cluster.partitions.clone(), starts_ms }
     }
@@ -59,7 +59,7 @@ impl Subscribers {
     /// Sends each subscriber what it does not know.
     pub(super) fn tell_changes(
         &self,
-        cluster: &ClusterFacts,
+        cluster: &ClusterInfo,
         procedures: &Arc<Vec<ProcedureInfo>>,
         ring: &Ring,
     ) {
@@ -86,7 +86,7 @@ impl Subscriber {
         self.told.lock().subscribed = true;
     }
 
-    pub(super) fn was_told_topology(&self, cluster: &ClusterFacts) {
+    pub(super) fn was_told_topology(&self, cluster: &ClusterInfo) {
         self.told.lock().topology = Some(Topology::of(cluster));
     }
 
@@ -95,9 +95,9 @@ impl Subscriber {
     }
 }
 
-impl Told {
+impl SentVersions {
     /// Frames of what the connection does not know; from now on it does.
-    fn news(&mut self, cluster: &ClusterFacts, procedures: &Arc<Vec<ProcedureInfo>>, ring: &Ring) -> Vec<u8> {
+    fn news(&mut self, cluster: &ClusterInfo, procedures: &Arc<Vec<ProcedureInfo>>, ring: &Ring) -> Vec<u8> {
         let mut frames = Vec::new();
         if !self.subscribed {
             return frames;
@@ -122,15 +122,15 @@ impl Told {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::volt::system::facts::{NodeFacts, Routing};
+    use crate::wire::volt::system::facts::{NodeInfo, Routing};
     use tollgate_schema::codec::{
         frame::{self, Frame},
         response::Response,
     };
 
-    fn cluster(leader: i32) -> ClusterFacts {
-        let partitions = vec![PartitionFacts { leader, replicas: vec![0, 1] }];
-        ClusterFacts { partitions, ..ClusterFacts::default() }
+    fn cluster(leader: i32) -> ClusterInfo {
+        let partitions = vec![PartitionInfo { leader, replicas: vec![0, 1] }];
+        ClusterInfo { partitions, ..ClusterInfo::default() }
     }
 
     fn procedures(name: &str) -> Arc<Vec<ProcedureInfo>> {
@@ -150,13 +150,13 @@ mod tests {
 
     #[test]
     fn who_did_not_subscribe_is_told_nothing() {
-        assert!(Told::default().news(&cluster(0), &procedures("A"), &Ring::new(1)).is_empty());
+        assert!(SentVersions::default().news(&cluster(0), &procedures("A"), &Ring::new(1)).is_empty());
     }
 
     #[test]
     fn what_differs_from_what_was_told_is_pushed_once() {
         let ring = Ring::new(1);
-        let mut told = Told { subscribed: true, ..Told::default() };
+        let mut told = SentVersions { subscribed: true, ..SentVersions::default() };
         let mut check = |leader, name, expected: &[i64]| {
             assert_eq!(handles(&told.news(&cluster(leader), &procedures(name), &ring)), expected);
         };
@@ -170,10 +170,10 @@ mod tests {
 
     #[test]
     fn a_restart_that_nobody_noticed_is_pushed() {
-        let mut told = Told { subscribed: true, ..Told::default() };
+        let mut told = SentVersions { subscribed: true, ..SentVersions::default() };
         let pushes = [1, 1, 2].map(|start_ms| {
             let cluster =
-                ClusterFacts { nodes: vec![NodeFacts { start_ms, ..NodeFacts::default() }], ..cluster(0) };
+                ClusterInfo { nodes: vec![NodeInfo { start_ms, ..NodeInfo::default() }], ..cluster(0) };
             handles(&told.news(&cluster, &procedures("A"), &Ring::new(1))).contains(&HANDLE_PUSH_TOPOLOGY)
         });
         assert_eq!(pushes, [true, false, true]);
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn what_was_answered_is_not_pushed() {
-        let mut told = Told {
+        let mut told = SentVersions {
             subscribed: true,
             topology: Some(Topology::of(&cluster(0))),
             procedures: Some(procedures("A")),

@@ -7,7 +7,7 @@ use tollgate_schema::{
     types::Type,
     value::Value,
 };
-use tollgate_sql::{PlanBudget, Setting, describe_view};
+use tollgate_sql::{PlanBudget, PlanContext, describe_view};
 
 use super::jdbc;
 use crate::wire::volt::system::tables::{INTEGER, ResultTables, SMALLINT, STRING, TINYINT};
@@ -113,7 +113,7 @@ pub(super) fn columns(catalog: &Catalog) -> ResultTables {
 }
 
 /// A row of COLUMNS.
-struct ColumnFacts<'a> {
+struct ColumnInfo<'a> {
     table: &'a str,
     position: usize,
     name: String,
@@ -123,9 +123,9 @@ struct ColumnFacts<'a> {
     default: Option<String>,
 }
 
-fn stored_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnFacts<'_>> {
+fn stored_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnInfo<'_>> {
     shown(catalog).flat_map(|table| {
-        table.visible().iter().enumerate().map(|(position, column)| ColumnFacts {
+        table.visible().iter().enumerate().map(|(position, column)| ColumnInfo {
             table: &table.name,
             position,
             name: column.name.clone(),
@@ -138,10 +138,10 @@ fn stored_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnFacts<'_>> {
 }
 
 /// Those of the views that are not stored. One whose query can't be planned has none.
-fn computed_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnFacts<'_>> {
+fn computed_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnInfo<'_>> {
     catalog.query_views.iter().flat_map(|view| {
-        let columns = describe_view(view, &Setting::new(catalog), &PlanBudget::default()).unwrap_or_default();
-        columns.into_iter().enumerate().map(|(position, column)| ColumnFacts {
+        let columns = describe_view(view, &PlanContext::new(catalog), &PlanBudget::default()).unwrap_or_default();
+        columns.into_iter().enumerate().map(|(position, column)| ColumnInfo {
             table: &view.name,
             position,
             column_type: column.column_type(),
@@ -235,7 +235,7 @@ pub(super) fn primary_keys(catalog: &Catalog) -> ResultTables {
 mod tests {
     use expect_test::expect;
     use tollgate_schema::{
-        catalog::{Organisation, ViewDef},
+        catalog::{TableOrganization, ViewDef},
         row::Layout,
         types::Type,
         value::Decimal,
@@ -267,7 +267,7 @@ mod tests {
             name: "CARDS".into(),
             columns,
             layout,
-            kind: TableKind::Table(Organisation::Keyed),
+            kind: TableKind::Table(TableOrganization::Keyed),
             partition_column: Some(0),
             primary_key: Some(KeyDef { name: "PK".into(), columns: vec![0] }),
             uniques: vec![],

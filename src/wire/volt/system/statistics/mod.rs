@@ -6,7 +6,7 @@ mod storage;
 mod topology;
 
 use super::{
-    facts::{ClusterFacts, NodeStats},
+    facts::{ClusterInfo, NodeStats},
     read_params,
     tables::{BIGINT, Column, INTEGER, ResultTables, STRING},
 };
@@ -106,7 +106,7 @@ impl Request {
 }
 
 /// One node's answer, from facts that it gathered for this selector.
-pub fn answer(request: Request, cluster: &ClusterFacts, ring: &Ring, stats: &NodeStats) -> ResultTables {
+pub fn answer(request: Request, cluster: &ClusterInfo, ring: &Ring, stats: &NodeStats) -> ResultTables {
     match request.selector {
         Selector::Topo => topology::topo(cluster, ring, request.flag),
         Selector::PartitionCount => topology::partition_count(cluster, stats),
@@ -205,12 +205,12 @@ mod tests {
         for (name, selector) in NAMES {
             for flag in [false, true] {
                 let request = Request { selector, flag };
-                let answer = answer(request, &ClusterFacts::default(), &ring, &NodeStats::default());
+                let answer = answer(request, &ClusterInfo::default(), &ring, &NodeStats::default());
                 assert!(!render(&answer).is_empty(), "{name}");
             }
         }
         let request = Request { selector: Selector::Management, flag: false };
-        let management = answer(request, &ClusterFacts::default(), &ring, &NodeStats::default());
+        let management = answer(request, &ClusterInfo::default(), &ring, &NodeStats::default());
         assert_eq!(management.tables().count, 9);
     }
 }

@@ -7,7 +7,7 @@ use tollgate_schema::ring::Ring;
 
 use super::{int, prefixed};
 use crate::wire::volt::system::{
-    facts::{ClusterFacts, NodeStats},
+    facts::{ClusterInfo, NodeStats},
     tables::{BINARY, INTEGER, ResultTables, STRING},
 };
 
@@ -15,7 +15,7 @@ use crate::wire::volt::system::{
 const COORDINATOR_PARTITION: i32 = 16_383;
 
 /// Leaders and replicas by partition, then the ring: raw, or as JSON compressed by gzip.
-pub(super) fn topo(cluster: &ClusterFacts, ring: &Ring, json: bool) -> ResultTables {
+pub(super) fn topo(cluster: &ClusterInfo, ring: &Ring, json: bool) -> ResultTables {
     // A site is a node's share of a partition; the partition's own number serves as its name.
     let site = |node: i32, partition: usize| format!("{node}:{partition}");
     let mut rows: Vec<(i32, String, String)> = cluster
@@ -47,7 +47,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().expect("a Vec takes all bytes")
 }
 
-pub(super) fn partition_count(cluster: &ClusterFacts, stats: &NodeStats) -> ResultTables {
+pub(super) fn partition_count(cluster: &ClusterInfo, stats: &NodeStats) -> ResultTables {
     prefixed(stats, &[("PARTITION_COUNT", INTEGER)], [cluster.partitions.len()], |r, count| {
         r.put_i32(int(count));
     })
@@ -61,16 +61,16 @@ mod tests {
     use tollgate_schema::value::Value;
 
     use super::{super::super::testing::*, *};
-    use crate::wire::volt::system::facts::{NodeFacts, PartitionFacts};
+    use crate::wire::volt::system::facts::{NodeInfo, PartitionInfo};
 
-    fn cluster() -> ClusterFacts {
-        let node = |host_id| NodeFacts { host_id, ..NodeFacts::default() };
-        let partition = |leader| PartitionFacts { leader, replicas: vec![0, 1] };
-        ClusterFacts {
+    fn cluster() -> ClusterInfo {
+        let node = |host_id| NodeInfo { host_id, ..NodeInfo::default() };
+        let partition = |leader| PartitionInfo { leader, replicas: vec![0, 1] };
+        ClusterInfo {
             coordinator: 1,
             nodes: vec![node(0), node(1)],
             partitions: vec![partition(0), partition(1)],
-            ..ClusterFacts::default()
+            ..ClusterInfo::default()
         }
     }
 

@@ -32,7 +32,7 @@ enum Request {
     Join(JoinGroup),
     Sync(SyncGroup),
     Heartbeat(Identity),
-    Leave(Leaving),
+    Leave(LeavingMember),
 }
 
 /// An answer owed: to whom, for what.
@@ -182,7 +182,7 @@ impl World {
         }
         if leave && !client.member_id.is_empty() && matches!(client.doing, Doing::Working { .. }) {
             let leaving =
-                Leaving { member_id: client.member_id.clone(), instance_id: client.instance_id.clone() };
+                LeavingMember { member_id: client.member_id.clone(), instance_id: client.instance_id.clone() };
             client.member_id.clear();
             client.doing = Doing::Down { until_ms: now_ms + 5_000 };
             self.send(index, Request::Leave(leaving));
@@ -308,7 +308,7 @@ impl World {
         }
     }
 
-    fn check_joined(&mut self, joined: &Joined, request: &JoinGroup) {
+    fn check_joined(&mut self, joined: &JoinResult, request: &JoinGroup) {
         if joined.generation != self.current_generation {
             assert!(
                 joined.generation > self.highest_generation,
@@ -328,7 +328,7 @@ impl World {
         }
     }
 
-    fn check_synced(&mut self, synced: &Synced, request: &SyncGroup) {
+    fn check_synced(&mut self, synced: &SyncResult, request: &SyncGroup) {
         self.syncs_told += 1;
         let generation = request.generation;
         assert!(self.durable_generations.contains(&generation), "{generation} is told before it is durable");
@@ -406,7 +406,7 @@ impl World {
     }
 
     /// It joined: now it asks for its part, and brings everyone's if it leads.
-    fn sync(&mut self, index: usize, joined: &Joined) {
+    fn sync(&mut self, index: usize, joined: &JoinResult) {
         let client = &mut self.clients[index];
         client.member_id.clone_from(&joined.member_id);
         client.generation = joined.generation;
