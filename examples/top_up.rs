@@ -2,7 +2,7 @@
 //! procedure in SQL beside it.
 
 use tollgate::prelude::*;
-use tollgate_procedures::transit::{self, metro::Tables};
+use tollgate_metro::metro::Tables;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator::new();
@@ -18,5 +18,5 @@ fn top_up(tx: &mut Tx<'_>, card_id: i32, amount: i32) -> Result<i32, Abort> {
 
 fn main() -> std::process::ExitCode {
     let procedure = Procedure::single("TopUp", ["card_id", "amount"], top_up).bounded().touching(["cards"]);
-    tollgate::main(transit::registry_with([procedure]))
+    tollgate::main(tollgate_metro::registry_with([procedure]))
 }

@@ -12,22 +12,20 @@ use std::{
     },
 };
 use tempfile::TempDir;
-use tollgate::{
-    backup::{
-        PointInTime,
-        archive::Archive,
-        opened::{self, Contents},
-        protocol::Request,
-        restore::Restorable,
-        save::{self, BackupSummary},
-        target::Directory,
-    },
-    os::clock,
-    server::Node,
-    tools::client::{Connection, http},
-};
-use tollgate_procedures::Registry;
+use tollgate::server::Node;
+use tollgate_client::{Connection, http};
+use tollgate_registry::Registry;
 use tollgate_schema::value::Value;
+use tollgate_services::backup::{
+    PointInTime,
+    archive::Archive,
+    offline::{self, Contents},
+    protocol::Request,
+    restore::Restorable,
+    save::{self, BackupSummary},
+    target::Directory,
+};
+use tollgate_sys::clock;
 
 const PARTITIONS: u16 = 3;
 const DDL: &str = "
@@ -348,7 +346,7 @@ fn a_copy_of_a_running_nodes_files_is_of_one_moment_or_refused() {
             fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
         }
     };
-    let look = |name: &str| opened::look(&directory.path().join(name), PARTITIONS);
+    let look = |name: &str| offline::look(&directory.path().join(name), PARTITIONS);
     copy("snapshots", "older-snapshots");
     copy("log", "older-log");
     (30..40).for_each(|number| add_tap(&mut connection, number));

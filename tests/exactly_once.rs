@@ -9,24 +9,24 @@ use std::{
     sync::{Arc, Mutex},
 };
 use tollgate_engine::{
-    call::{Arrival, Batch, Call, PayloadKind, PartitionId, ReplySink, Target},
+    call::{Arrival, Batch, Call, PartitionId, PayloadKind, ReplySink, Target},
     engine::Engine,
     failure::{FailedCall, Failure, FailureKind},
-    ingest_batch::{IngestHeader, IngestCall, IngestRecord, IngestWriter},
+    ingest_batch::{IngestCall, IngestHeader, IngestRecord, IngestWriter},
 };
 use tollgate_procedures::{
-    Abort, MultiTx, Procedure, Registry, Tx,
+    Abort, MultiTx, Procedure, Tx,
     builtin::{logs::Appended, producers::Admission},
-    own_call::answer_of,
-    registry::ProcedureId,
+    system_call::answer_of,
 };
+use tollgate_registry::{Registry, registry::ProcedureId};
 use tollgate_schema::{
     codec::{ParamWriter, response::Response},
-    ddl, dynamic,
+    ddl,
     ring::Ring,
-    typed::Access,
     value::Value,
 };
+use tollgate_storage::{dynamic, typed::Access};
 use tollgate_testkit::engine::{self, ManualLog};
 
 const PARTITIONS: u16 = 3;

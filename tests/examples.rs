@@ -2,7 +2,7 @@
 
 use crate::support::{Server, Settings, http, line, stream};
 use serde_json::json;
-use tollgate::tools::client::Connection;
+use tollgate_client::Connection;
 use tollgate_schema::value::Value;
 
 #[test]

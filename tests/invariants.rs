@@ -2,20 +2,21 @@
 //! with the log in the test's own hands, so that "before" and "after" are what the test says.
 
 use std::sync::{Arc, Mutex};
-use tollgate::calls::volt::SystemError;
 use tollgate_cluster::{
-    consensus::{LogEvent, LeaderEpoch},
+    consensus::{LeaderEpoch, LogEvent},
     replica::{CommittedEntry, EntryKind, Position},
 };
 use tollgate_engine::{
-    call::{Arrival, Batch, Call, PayloadKind, PartitionId, ReplySink, Target},
+    call::{Arrival, Batch, Call, PartitionId, PayloadKind, ReplySink, Target},
     engine::{Engine, Freshness},
     failure::FailedCall,
     limits,
     partition::PositionedSnapshot,
     round,
 };
-use tollgate_procedures::{Abort, MultiTx, Procedure, Registry, Tx};
+use tollgate_node::calls::volt::SystemError;
+use tollgate_procedures::{Abort, MultiTx, Procedure, Tx};
+use tollgate_registry::Registry;
 use tollgate_schema::{
     codec::{
         ParamWriter,
@@ -23,11 +24,10 @@ use tollgate_schema::{
         response::Response,
         status::Status,
     },
-    dynamic,
     ring::Ring,
-    typed::Access,
     value::Value,
 };
+use tollgate_storage::{dynamic, typed::Access};
 use tollgate_testkit::engine::{self, ManualLog};
 
 const PARTITIONS: u16 = 2;

@@ -6,14 +6,16 @@ use crate::support::{
     wait,
 };
 use std::collections::BTreeMap;
-use tollgate::wire::kafka::protocol::{
-    ErrorCode, Request, Response,
-    create_topics::{CreatableTopic, CreateTopicsRequest},
-    delete_topics::DeleteTopicsRequest,
-    join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
-    sync_group::SyncGroupRequest,
+use tollgate_protocol::kafka::{
+    messages::{
+        ErrorCode, Request, Response,
+        create_topics::{CreatableTopic, CreateTopicsRequest},
+        delete_topics::DeleteTopicsRequest,
+        join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
+        sync_group::SyncGroupRequest,
+    },
+    records::Compression,
 };
-use tollgate_engine::records::Compression;
 
 /// Samples whose names begin so.
 fn samples(server: &Server, prefix: &str) -> BTreeMap<String, i64> {

@@ -7,24 +7,26 @@ use crate::support::{
 };
 use bytes::Bytes;
 use std::io::Write as _;
-use tollgate::wire::kafka::protocol::{
-    ErrorCode, Request, Response,
-    api_versions::ApiVersionsRequest,
-    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
-    create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
-    delete_topics::DeleteTopicsRequest,
-    describe_log_dirs::DescribeLogDirsRequest,
-    fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
-    incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
-    join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
-    list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
-    metadata::{MetadataRequest, MetadataRequestTopic},
-    offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
-    offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
-    offset_fetch::OffsetFetchRequest,
-    sync_group::SyncGroupRequest,
+use tollgate_protocol::kafka::{
+    messages::{
+        ErrorCode, Request, Response,
+        api_versions::ApiVersionsRequest,
+        consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
+        create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
+        delete_topics::DeleteTopicsRequest,
+        describe_log_dirs::DescribeLogDirsRequest,
+        fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
+        incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
+        join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
+        list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
+        metadata::{MetadataRequest, MetadataRequestTopic},
+        offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+        offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
+        offset_fetch::OffsetFetchRequest,
+        sync_group::SyncGroupRequest,
+    },
+    records::{Batch, BatchWriter, Batches, Compression, NewRecord},
 };
-use tollgate_engine::records::{Batch, BatchWriter, Batches, Compression, NewRecord};
 use tollgate_schema::value::Value;
 
 /// Of Fetch: the last one that names topics.

@@ -10,12 +10,11 @@ use std::{
     },
     time::Duration,
 };
-use tollgate::{
-    config::Config,
-    server::Node,
-    tools::client::{CallResponse, Connection},
-};
-use tollgate_procedures::{Abort, MultiTx, Procedure, Registry, Tx};
+use tollgate::server::Node;
+use tollgate_client::{CallResponse, Connection};
+use tollgate_config::Config;
+use tollgate_procedures::{Abort, MultiTx, Procedure, Tx};
+use tollgate_registry::Registry;
 use tollgate_schema::{ring::Ring, value::Value};
 
 tollgate_schema_macros::schema! {

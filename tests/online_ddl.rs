@@ -3,7 +3,7 @@
 use crate::support::{Server, http, line, wait};
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tollgate::tools::client::Connection;
+use tollgate_client::Connection;
 use tollgate_schema::value::Value;
 
 fn run(connection: &mut Connection, text: &str) -> Result<Vec<Vec<Value>>, String> {

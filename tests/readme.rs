@@ -57,7 +57,7 @@ fn commands_that_are_named_are_there() {
 
 #[test]
 fn the_code_is_from_programs_that_are_built() {
-    let programs = ["examples/own_procedure.rs", "procedures/tests/own_procedures.rs"].map(read);
+    let programs = ["examples/own_procedure.rs", "tests/custom_procedures.rs"].map(read);
     for document in ["README.md", "docs/PROCEDURES.md"] {
         let code = blocks(document, "rust");
         assert!(!code.is_empty(), "{document}");

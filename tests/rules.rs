@@ -25,7 +25,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use tollgate_procedures::packs;
+use tollgate_rules::bundled;
 use tollgate_schema::catalog::PackDef;
 
 /// The folder of a pack that comes with the server.
@@ -35,7 +35,7 @@ fn folder(pack: &str) -> PathBuf {
 
 /// The pack `payments` as the server reads it.
 fn payments() -> PackDef {
-    let files = packs::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
+    let files = bundled::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     PackDef { name: "payments".to_string(), files: files.collect() }
 }
 

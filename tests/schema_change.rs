@@ -2,12 +2,12 @@
 
 use crate::support::node::config;
 use std::{fs, path::Path, sync::Arc};
-use tollgate::{
-    server::Node,
-    tools::client::{CallResponse, Connection},
-};
-use tollgate_procedures::{Abort, Procedure, Registry, Tx};
-use tollgate_schema::{typed::Access as _, value::Value};
+use tollgate::server::Node;
+use tollgate_client::{CallResponse, Connection};
+use tollgate_procedures::{Abort, Procedure, Tx};
+use tollgate_registry::Registry;
+use tollgate_schema::value::Value;
+use tollgate_storage::typed::Access as _;
 
 const BEFORE: &str = "
     CREATE TABLE cards (card INTEGER NOT NULL, cents BIGINT NOT NULL, PRIMARY KEY (card));

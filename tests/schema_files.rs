@@ -6,8 +6,8 @@ use crate::support::{
     wait,
 };
 use std::fs;
-use tollgate::tools::client::Connection;
-use tollgate_engine::records::Compression;
+use tollgate_client::Connection;
+use tollgate_protocol::kafka::records::Compression;
 use tollgate_schema::value::Value;
 
 /// Makes the schema beside the configuration before the first start.

@@ -20,7 +20,7 @@ use std::{
         atomic::{AtomicI64, Ordering},
     },
 };
-use tollgate::tools::client::CallResponse;
+use tollgate_client::CallResponse;
 use tollgate_schema::value::Value;
 
 macro_rules! scripts {

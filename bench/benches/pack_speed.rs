@@ -2,7 +2,7 @@
 //! `cargo bench --profile dist -p bench --bench pack_speed`
 
 use std::{hint::black_box, time::Instant};
-use tollgate_procedures::{Registry, registry::check_pack, rules, schema_change::SchemaChange};
+use tollgate_registry::{Registry, registry::check_pack, schema_change::SchemaChange};
 use tollgate_testkit::many_rules;
 
 const RULES: usize = 1_000;
@@ -27,7 +27,7 @@ fn main() {
     let registry = Registry::new();
     let deployed =
         registry.over(SchemaChange::by_pack(&registry, &pack, 0).expect("a sound pack").0.after().clone());
-    measure("compile", || rules::compile(deployed.catalog(), &pack).expect("a sound pack"));
+    measure("compile", || tollgate_rules::compile(deployed.catalog(), &pack).expect("a sound pack"));
     measure("deploy", || {
         let (change, _) = SchemaChange::by_pack(&registry, &pack, 0).expect("a sound pack");
         registry.over(change.after().clone())

@@ -1,22 +1,26 @@
 //! `bench cards`: published card payments through a node, in their order, with labels that come days late.
 //! What the rules of the pack `cards` find in them has to be what a count without any engine finds.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-
+use crate::{
+    clock,
+    contenders::{
+        Contender, Options,
+        tollgate::{Purpose, Tollgate},
+    },
+    machine,
+    wire::volt::{Parameter, any_reply, encode_call},
+};
 use anyhow::{Context, bail, ensure};
 use flate2::read::GzDecoder;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::{Deserialize, Serialize};
-use tollgate_procedures::rules::language::span_us;
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    path::{Path, PathBuf},
+};
+use tollgate_cel::span_us;
 use tollgate_schema::value::timestamp::parse_timestamp;
-
-use crate::clock;
-use crate::contenders::tollgate::{Purpose, Tollgate};
-use crate::contenders::{Contender, Options};
-use crate::machine;
-use crate::wire::volt::{Parameter, any_reply, encode_call};
 
 const EXPECTED: &str = include_str!("../../tests/rules/card_payments.toml");
 

@@ -1,21 +1,21 @@
 //! `bench decisions`: how many whole decisions an executor's engine makes in a second.
 
-use std::sync::Arc;
-
+use crate::{
+    policy_harness::{PolicyHarness, START_US, take_turns},
+    transit::random::Random,
+};
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
+use std::sync::Arc;
 use tollgate_engine::call::Target;
-use tollgate_procedures::{Registry, packs};
+use tollgate_registry::Registry;
+use tollgate_rules::bundled;
 use tollgate_schema::{
     catalog::PackDef,
     codec::ParamWriter,
-    dynamic,
-    store::Store,
     value::{Decimal, Value},
 };
-
-use crate::transit::random::Random;
-use crate::trial::{START_US, PolicyHarness, take_turns};
+use tollgate_storage::{Store, dynamic};
 use tollgate_testkit::{engine, many_rules};
 
 #[derive(Serialize)]
@@ -27,7 +27,7 @@ pub(crate) struct Figure {
 }
 
 pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
-    let files = packs::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
+    let files = bundled::PAYMENTS.iter().map(|(name, text)| (name.to_string(), text.to_string()));
     let payments = PackDef { name: "payments".to_string(), files: files.collect() };
     let titles = [
         "100 rules, 8 windows, a list, penalties",
@@ -51,7 +51,11 @@ pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Figure>> {
     titles.into_iter().zip(&trials).zip(times_ns).map(figure).collect()
 }
 
-fn trial(pack: &PackDef, procedure: &str, events: fn(u32, &mut ParamWriter<'_>)) -> anyhow::Result<PolicyHarness> {
+fn trial(
+    pack: &PackDef,
+    procedure: &str,
+    events: fn(u32, &mut ParamWriter<'_>),
+) -> anyhow::Result<PolicyHarness> {
     let registry = Arc::new(Registry::new().pack(pack)?);
     let engine = engine::leading_over(&registry, vec![store_with_a_list(&registry)?]);
     PolicyHarness::new(registry, engine, procedure, Target::Partition(0), events)

@@ -1,20 +1,27 @@
 //! `bench deployment`: how long a thousand rules take to compile, and what payments feel when they are put in
 //! force.
 
-use std::{collections::BTreeMap, fmt::Write as _, net::TcpStream};
-
+use crate::{
+    clock,
+    contenders::{
+        Options,
+        tollgate::{Purpose, Tollgate},
+    },
+    load::{
+        callers::{self, Calls},
+        connection::Connection,
+    },
+    machine,
+    median::middle,
+    transit::random::Random,
+    wire::http::{HttpCodec, post},
+};
 use anyhow::{Result, ensure};
 use serde::Serialize;
 use serde_json::json;
-use tollgate_procedures::{Registry, rules::CompiledCatalog};
-
-use crate::contenders::Options;
-use crate::contenders::tollgate::{Purpose, Tollgate};
-use crate::load::callers::{self, Calls};
-use crate::load::connection::Connection;
-use crate::transit::random::Random;
-use crate::wire::http::{HttpCodec, post};
-use crate::{clock, machine, median::middle};
+use std::{collections::BTreeMap, fmt::Write as _, net::TcpStream};
+use tollgate_registry::Registry;
+use tollgate_rules::CompiledCatalog;
 use tollgate_testkit::many_rules;
 
 const RULES: usize = 1_000;

@@ -10,6 +10,7 @@ mod cluster;
 mod contenders;
 mod decisions;
 mod deployment;
+mod hardware;
 mod installation;
 mod java;
 mod kafka;
@@ -19,14 +20,13 @@ mod median;
 #[cfg(test)]
 mod mock;
 mod node;
-mod noon;
 mod permissions;
-mod physical;
+mod policy_harness;
 mod report;
 mod risk;
+mod rule_lifecycle;
 mod taps;
 mod transit;
-mod trial;
 mod verify;
 mod windows;
 mod wire;
@@ -108,7 +108,7 @@ fn main() -> anyhow::Result<()> {
             publish(&output, "windows", &figures.iter().collect::<Vec<_>>(), &report::windows(&figures))
         }
         Command::Noon { events, tollgate } => {
-            let phases = noon::run(events, &tollgate.options())?;
+            let phases = rule_lifecycle::run(events, &tollgate.options())?;
             publish(&output, "noon", &phases.iter().collect::<Vec<_>>(), &report::noon(&phases))
         }
         Command::Cards(args) => {
@@ -119,7 +119,7 @@ fn main() -> anyhow::Result<()> {
         }
         Command::NullServer { port } => contenders::null::serve(port),
         Command::Limits(args) => {
-            let limits = physical::run(args.seconds)?;
+            let limits = hardware::run(args.seconds)?;
             publish(&output, "limits", &[&limits], &report::limits(&limits))
         }
     }

@@ -1,16 +1,23 @@
 //! A throw-away server for bench's own tests: it speaks just enough of the VoltDB protocol to log in and to
 //! have taps judged by the naive judge, rightly or with one rule broken.
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
-
-use crate::contenders::{Contender, Shape, tollgate};
-use crate::transit::judge::{ReferenceModel, Outcome};
-use crate::transit::population::Population;
-use crate::transit::stream::Tap;
-use crate::wire::Codec;
-use crate::wire::volt::{TAP_BYTES, VoltCodec, encode_answer, encode_login_reply};
+use crate::{
+    contenders::{Contender, Shape, tollgate},
+    transit::{
+        population::Population,
+        reference::{Outcome, ReferenceModel},
+        stream::Tap,
+    },
+    wire::{
+        Codec,
+        volt::{TAP_BYTES, VoltCodec, encode_answer, encode_login_reply},
+    },
+};
+use std::{
+    io::{Read, Write},
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
+    sync::{Arc, Mutex},
+};
 
 pub(crate) struct Mock {
     address: SocketAddr,

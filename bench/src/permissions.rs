@@ -1,12 +1,10 @@
 //! `bench permissions`: how long it takes to find out whether a user may call a procedure.
 
-use std::hint::black_box;
-
+use crate::clock;
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
-use tollgate_procedures::{rights::Privileges, transit};
-
-use crate::clock;
+use std::hint::black_box;
+use tollgate_registry::privileges::Privileges;
 
 const CHECKS: u32 = 20_000_000;
 
@@ -17,7 +15,7 @@ pub(crate) struct Figure {
 }
 
 pub(crate) fn run() -> anyhow::Result<Vec<Figure>> {
-    let registry = transit::registry();
+    let registry = tollgate_metro::registry();
     let procedure = registry.get(registry.find("ValidateEntry").context("the metro has it")?);
     let measure = |grants: &str| {
         let parsed = grants.split(' ').map(str::parse).collect::<Result<Vec<_>, String>>();

@@ -1,24 +1,24 @@
 //! Figures as text: Markdown tables for people, and the sections of `bench/RESULTS.md`.
 
-use std::path::Path;
-
+use crate::{
+    decisions,
+    hardware::Limits,
+    kafka, machine,
+    node::{
+        backup::Backup,
+        consoles::Consoles,
+        memory::Memory,
+        recovery::Recovery,
+        schema::Schema,
+        snapshot::{Pair, Snapshot},
+        sql::Sql,
+    },
+    risk, rule_lifecycle,
+    taps::Figures,
+    windows,
+};
 use anyhow::Context;
-
-use crate::decisions;
-use crate::kafka;
-use crate::machine;
-use crate::node::backup::Backup;
-use crate::node::consoles::Consoles;
-use crate::node::memory::Memory;
-use crate::node::recovery::Recovery;
-use crate::node::schema::Schema;
-use crate::node::snapshot::{Pair, Snapshot};
-use crate::node::sql::Sql;
-use crate::noon;
-use crate::physical::Limits;
-use crate::risk;
-use crate::taps::Figures;
-use crate::windows;
+use std::path::Path;
 
 /// Sections of the results file, in its order.
 const SECTIONS: [(&str, &str); 18] = [
@@ -273,7 +273,7 @@ pub(crate) fn decisions(figures: &[decisions::Figure]) -> String {
     )
 }
 
-pub(crate) fn noon(phases: &[noon::Phase]) -> String {
+pub(crate) fn noon(phases: &[rule_lifecycle::Phase]) -> String {
     let mut table = Table::new(&["", "seconds", "p50 ms", "p99 ms", "p99.9 ms"]);
     for phase in phases {
         let latencies = phase.latency_ms.map(|ms| format!("{ms:.2}"));
@@ -281,13 +281,13 @@ pub(crate) fn noon(phases: &[noon::Phase]) -> String {
             [phase.what.clone(), format!("{:.1}", phase.seconds)].into_iter().chain(latencies).collect(),
         );
     }
-    let [seconds, beside_ms, quiet_ms] = noon::medians(phases);
+    let [seconds, beside_ms, quiet_ms] = rule_lifecycle::medians(phases);
     format!(
         "{}\nMedians: a back-test takes {seconds:.1} s, and the live p99 beside it is {beside_ms:.2} ms, {:.2} x the {quiet_ms:.2} ms beside nothing.\n\nLatencies are those of {} live payments a second unless a line says otherwise,\n\
          open loop. The last line is another: from sending an event\nthat an `after` rule tags to the answer of the first payment that is blocked for it.\n",
         table.text(),
         beside_ms / quiet_ms,
-        noon::LIVE_PER_SECOND
+        rule_lifecycle::LIVE_PER_SECOND
     )
 }
 
@@ -306,7 +306,7 @@ pub(crate) fn windows(figures: &[windows::Figure]) -> String {
     format!(
         "{}\nWhole decisions on one core, with a count and a sum over each of eight windows. With each call an event leaves\nevery window. A user's events lie together; a merchant's lie with their users, in four partitions. The table\nkeeps older events too, so the smaller merchants have their totals on credit. The sizes take turns of {} calls,\nand memory is touched and freed before each, as for the whole decisions. Medians of {} rounds.\n",
         table.text(),
-        thousands(f64::from(crate::trial::TURN_CALLS)),
+        thousands(f64::from(crate::policy_harness::TURN_CALLS)),
         windows::ROUNDS
     )
 }

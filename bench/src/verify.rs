@@ -1,15 +1,20 @@
 //! Compares a contender's answers, one by one, with the naive judge's before anything is timed.
 
+use crate::{
+    contenders::Contender,
+    load::{
+        closed_loop::{self, Closed},
+        connection::Connection,
+        tally::Counts,
+    },
+    transit::{
+        population::Population,
+        reference::{Outcome, ReferenceModel},
+        stream::{Tap, VerificationStream},
+    },
+    wire::Reply,
+};
 use anyhow::bail;
-
-use crate::contenders::Contender;
-use crate::load::closed_loop::{self, Closed};
-use crate::load::connection::Connection;
-use crate::load::tally::Counts;
-use crate::transit::judge::{ReferenceModel, Outcome};
-use crate::transit::population::Population;
-use crate::transit::stream::{Tap, VerificationStream};
-use crate::wire::Reply;
 
 /// How many wrong answers an error shows.
 const SHOWN_DIFFERENCES: usize = 5;

@@ -1,16 +1,16 @@
 //! `bench windows`: how the time of a decision depends on the number of events in its entity's windows.
 
-use std::sync::Arc;
-
+use crate::{
+    median,
+    policy_harness::{PolicyHarness, START_US, take_turns},
+    transit::random::Random,
+};
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
+use std::sync::Arc;
 use tollgate_engine::call::Target;
-use tollgate_procedures::Registry;
+use tollgate_registry::Registry;
 use tollgate_schema::{catalog::PackDef, codec::ParamWriter};
-
-use crate::median;
-use crate::transit::random::Random;
-use crate::trial::{START_US, PolicyHarness, take_turns};
 use tollgate_testkit::engine;
 
 const WINDOWS: [&str; 8] = ["1m", "10m", "1h", "6h", "12h", "1d", "3d", "7d"];

@@ -1,10 +1,11 @@
-//! A replicated, durable log of opaque blocks.
+//! A replicated, durable log of opaque entries.
 //!
-//! In reading order: [`disk`] is the seam to files, [`log`] the one durable log of a node for all its groups,
-//! [`replica`] the driver of one raft group (no IO, no clock, no entropy), [`consensus`] what a node of a
-//! cluster decides around that driver, [`snapshot`] the file a partition's state is kept in. This crate never
-//! knows what a block means: tables, procedures and clients are above it. It starts no threads; the server
-//! owns them and calls in.
+//! - [`disk`]: the file system interface, with a fault-injecting implementation for tests.
+//! - [`log`]: the write-ahead log. [`snapshot`]: the snapshot file format.
+//! - [`replica`] drives one Raft group.
+//! - [`consensus`] manages leadership, membership and log retention on top of it.
+//!
+//! The crate starts no threads and reads no clock. The caller provides time, randomness and the network.
 
 pub mod consensus;
 mod database_id;

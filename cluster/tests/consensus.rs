@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tollgate_cluster::consensus::{
-    Actions, InvalidReplica, MembershipError, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, Digest, Frame, GROUP,
-    Ineligibility, MemberConfig, Now, ReplicatedLog, Role, TICK_MS,
+    Actions, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, Digest, Frame, GROUP, Ineligibility, InvalidReplica,
+    MemberConfig, MembershipError, Now, ReplicatedLog, Role, TICK_MS,
 };
 use tollgate_cluster::disk::FaultyDisk;
 use tollgate_cluster::log::{self, LogBatch, LogConfig};

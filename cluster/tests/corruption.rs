@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tollgate_cluster::DatabaseId;
 use tollgate_cluster::consensus::{Actions, Consensus, Frame, GROUP, MemberConfig, ReplicatedLog, TICK_MS};
-use tollgate_cluster::disk::{Disk, FaultyDisk, CrashRetention};
+use tollgate_cluster::disk::{CrashRetention, Disk, FaultyDisk};
 use tollgate_cluster::log::{
     self, LogBatch, LogConfig, LogError, LogWriter, Membership, RecoveredGroup, Repair, SnapshotMeta,
 };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tollgate_cluster::disk::{Disk, FaultyDisk, CrashRetention};
+use tollgate_cluster::disk::{CrashRetention, Disk, FaultyDisk};
 use tollgate_cluster::log::{
     self, Durability, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, NewSpare, OpenedLog,
 };
@@ -113,8 +113,9 @@ fn states(batches: &[LogBatch], disk_free: &FaultyDisk) -> Vec<Model> {
     let mut opened = open(disk_free, Durability::Sync).unwrap();
     for batch in batches {
         opened.writer.append(batch).unwrap();
-        states
-            .push(recovered(&mut open(&disk_free.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap()));
+        states.push(recovered(
+            &mut open(&disk_free.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap(),
+        ));
     }
     states
 }
@@ -193,9 +194,15 @@ fn check_every_crash(seed: u64, durability: Durability) {
         let disk = FaultyDisk::new(seed ^ operation);
         disk.crash_at(operation);
         let (confirmed, begun) = run(&disk, &batches, durability);
-        for (try_number, keep) in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset, CrashRetention::Subset, CrashRetention::Subset]
-            .into_iter()
-            .enumerate()
+        for (try_number, keep) in [
+            CrashRetention::Durable,
+            CrashRetention::Everything,
+            CrashRetention::Subset,
+            CrashRetention::Subset,
+            CrashRetention::Subset,
+        ]
+        .into_iter()
+        .enumerate()
         {
             let case = format!("seed {seed}, cut at operation {operation}, {keep:?} {try_number}");
             let after = disk.after_crash(keep, operation * 31 + try_number as u64);
@@ -241,7 +248,8 @@ fn a_power_cut_during_recovery_changes_nothing() {
         let torn = disk.after_crash(CrashRetention::Subset, seed);
         let counted = torn.after_crash(CrashRetention::Durable, 0);
         open(&counted, Durability::Sync).unwrap();
-        let expected = recovered(&mut open(&torn.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap());
+        let expected =
+            recovered(&mut open(&torn.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap());
         assert!((confirmed..=begun).any(|count| states[count] == expected));
         for operation in 1..=counted.operations() {
             let again = torn.after_crash(CrashRetention::Durable, 0);
@@ -344,7 +352,10 @@ fn a_full_disk_or_a_failing_device_poisons_the_writer_and_loses_nothing_confirme
             assert!(matches!(opened.writer.append(&batches[0]), Err(LogError::Poisoned)), "{case}");
             assert!(matches!(opened.writer.sync(), Err(LogError::Poisoned)), "{case}");
         }
-        for (seed, keep) in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset].into_iter().enumerate() {
+        for (seed, keep) in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset]
+            .into_iter()
+            .enumerate()
+        {
             let after = disk.after_crash(keep, seed as u64);
             let found =
                 recovered(&mut open(&after, Durability::Sync).unwrap_or_else(|e| panic!("{case}: {e}")));

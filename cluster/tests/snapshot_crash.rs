@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tollgate_cluster::DatabaseId;
-use tollgate_cluster::disk::{Disk, FaultyDisk, CrashRetention};
+use tollgate_cluster::disk::{CrashRetention, Disk, FaultyDisk};
 use tollgate_cluster::log::{Membership, SnapshotMeta};
 use tollgate_cluster::snapshot::{
     self, RetainedSnapshots, Section, Snapshot, SnapshotError, SnapshotHeader, SnapshotWriter, open_latest,
@@ -175,8 +175,14 @@ fn after_a_power_cut_at_every_operation_a_whole_snapshot_is_there() {
         let disk = before.after_crash(CrashRetention::Durable, operation);
         disk.crash_at(operation);
         assert!(write(&disk, 30).is_err());
-        for (seed, keep) in
-            [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset, CrashRetention::Subset].into_iter().enumerate()
+        for (seed, keep) in [
+            CrashRetention::Durable,
+            CrashRetention::Everything,
+            CrashRetention::Subset,
+            CrashRetention::Subset,
+        ]
+        .into_iter()
+        .enumerate()
         {
             let after = disk.after_crash(keep, seed as u64);
             let (index, invalid) = latest_index(&after);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tollgate_cluster::disk::{Disk, FaultyDisk, CrashRetention};
+use tollgate_cluster::disk::{CrashRetention, Disk, FaultyDisk};
 use tollgate_cluster::log::{self, Durability, LogBatch, LogConfig, LogError, LogWriter, SnapshotMeta};
 use tollgate_cluster::replica::{GroupConfig, Outbox, Replica, StartError};
 use tollgate_cluster::snapshot::{self, RetainedSnapshots, SnapshotWriter};
@@ -104,7 +104,12 @@ fn after_a_power_cut_at_every_operation_a_lone_member_starts() {
             if let Ok(mut member) = Member::start(&disk, durability) {
                 member.work(&mut |_| ());
             }
-            for keep in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset, CrashRetention::Subset] {
+            for keep in [
+                CrashRetention::Durable,
+                CrashRetention::Everything,
+                CrashRetention::Subset,
+                CrashRetention::Subset,
+            ] {
                 let after = disk.after_crash(keep, operation);
                 let started = Member::start(&after, durability).map(|_| ());
                 assert!(started.is_ok(), "{durability:?}, operation {operation}, {keep:?}: {started:?}");

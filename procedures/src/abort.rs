@@ -1,7 +1,7 @@
 //! How a procedure refuses: its transaction is rolled back and the caller is told why.
 
 use crate::parameter::ParameterError;
-use tollgate_schema::{dynamic::DynamicError, store::WriteError};
+use tollgate_storage::{WriteError, dynamic::DynamicError};
 
 /// Why a transaction was rolled back.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]

@@ -20,12 +20,10 @@ use std::sync::Arc;
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind},
     codec::{RawParam, params::ParamReader, table::TableHeader},
-    dynamic,
     record::default_value,
-    store::Store,
-    typed::Access,
     value::Value,
 };
+use tollgate_storage::{Store, dynamic, typed::Access};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Action {
@@ -37,7 +35,7 @@ enum Action {
 }
 
 /// The default procedures of one table; none for a view.
-pub(crate) fn of_table(catalog: &Arc<Catalog>, table: TableId) -> Vec<Procedure> {
+pub fn of_table(catalog: &Arc<Catalog>, table: TableId) -> Vec<Procedure> {
     let def = catalog.table(table);
     let actions: &[Action] = match (&def.kind, &def.primary_key) {
         (TableKind::View(_), _) => &[],
@@ -50,7 +48,7 @@ pub(crate) fn of_table(catalog: &Arc<Catalog>, table: TableId) -> Vec<Procedure>
 }
 
 /// What stands for a default procedure whose table was dropped or changed, for calls that were under way.
-pub(crate) fn of_former_table(procedure: &Procedure) -> Procedure {
+pub fn of_former_table(procedure: &Procedure) -> Procedure {
     let text = format!("{}: the table was changed meanwhile; please try again", procedure.name);
     let refuse = move || Err(Abort::Row(text.clone()));
     let code = match procedure.code {
@@ -250,7 +248,8 @@ impl Task {
 mod tests {
     use super::*;
     use crate::parameter::CSV_NULL;
-    use tollgate_schema::{codec::ParamWriter, store::Store};
+    use tollgate_schema::codec::ParamWriter;
+    use tollgate_storage::Store;
 
     const DDL: &str = "
         CREATE TABLE visit (visit_id INTEGER NOT NULL, door INTEGER NOT NULL, note VARCHAR(9) DEFAULT 'new',

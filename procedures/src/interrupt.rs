@@ -21,7 +21,7 @@ pub struct Interrupt(AtomicU64, OnceLock<MemorySource>);
 pub struct Interrupted;
 
 /// Of transactions that nobody watches.
-pub(crate) static NEVER: Interrupt = Interrupt(AtomicU64::new(0), OnceLock::new());
+pub static NEVER: Interrupt = Interrupt(AtomicU64::new(0), OnceLock::new());
 
 impl Interrupt {
     /// Makes transactions reserve their working memory from `source`. Only the first call has an effect.
@@ -35,7 +35,7 @@ impl Interrupt {
     }
 
     #[inline]
-    pub(crate) fn check(&self, number: u64) {
+    pub fn check(&self, number: u64) {
         if self.0.load(Ordering::Relaxed) == number {
             interrupt();
         }
@@ -44,19 +44,19 @@ impl Interrupt {
 
 /// Where long work that holds the tables looks whether its transaction has to end.
 #[derive(Clone, Copy)]
-pub(crate) struct Checkpoint<'a>(pub(crate) &'a Interrupt, pub(crate) u64);
+pub struct Checkpoint<'a>(pub &'a Interrupt, pub u64);
 
 impl Checkpoint<'_> {
     /// Of work that nobody watches.
-    pub(crate) const NEVER: Checkpoint<'static> = Checkpoint(&NEVER, u64::MAX);
+    pub const NEVER: Checkpoint<'static> = Checkpoint(&NEVER, u64::MAX);
 
     #[inline]
-    pub(crate) fn pass(self) {
+    pub fn pass(self) {
         self.0.check(self.1);
     }
 
     /// Returns an empty reservation, or `None` if memory is not limited.
-    pub(crate) fn memory(self) -> Option<MemoryReservation> {
+    pub fn memory(self) -> Option<MemoryReservation> {
         self.0.1.get().map(|source| source())
     }
 }

@@ -25,7 +25,7 @@ pub fn value_like(text: &str, wanted: impl fmt::Display) -> Result<Value, String
 
 /// What [`value_of`] makes of a JSON string that has no escape and fits the declared type, without a copy.
 #[inline]
-pub(crate) fn plain_text(text: &str, declared: Type) -> Option<&str> {
+pub fn plain_text(text: &str, declared: Type) -> Option<&str> {
     let Type::Varchar { max, .. } = declared else { return None };
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;
     (inner.len() <= max as usize && !inner.contains('\\')).then_some(inner)

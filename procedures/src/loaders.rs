@@ -16,17 +16,15 @@ use crate::{
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     codec::{ParamReader, RawParam, TableReader},
-    dynamic,
     record::default_value,
     ring::Ring,
-    store::{Store, WriteError},
-    typed::Access,
     types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
     value::{Value, convert},
 };
+use tollgate_storage::{Store, WriteError, dynamic, typed::Access};
 
 /// Both procedures.
-pub(crate) fn procedures() -> Vec<Procedure> {
+pub fn procedures() -> Vec<Procedure> {
     let rows = ("rows", Type::Varbinary { max: VALUE_BYTES_MAX });
     let key = ("key", Type::Varbinary { max: VALUE_BYTES_MAX });
     let (table, upsert) = (("table", VARCHAR_DEFAULT), ("upsert", Type::TinyInt));

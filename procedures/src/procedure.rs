@@ -14,8 +14,8 @@ use crate::{
 use tollgate_schema::{
     catalog::TableId,
     codec::params::{ParamError, ParamReader},
-    store::{GroupPrefetch, Store},
 };
+use tollgate_storage::{GroupPrefetch, Store};
 
 /// Where a procedure runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub struct Procedure {
 
 impl Procedure {
     /// A procedure that writes, has no rules and says nothing of what it will look at.
-    pub(crate) fn new(name: &str, parameters: Vec<Parameter>, kind: Kind, code: Code) -> Procedure {
+    pub fn new(name: &str, parameters: Vec<Parameter>, kind: Kind, code: Code) -> Procedure {
         Procedure {
             name: name.to_string(),
             parameters,
@@ -155,13 +155,13 @@ impl Procedure {
     }
 
     /// For the server's own front ends only.
-    pub(crate) fn internal(mut self) -> Procedure {
+    pub fn internal(mut self) -> Procedure {
         self.internal = true;
         self
     }
 
     /// Promises that it makes room.
-    pub(crate) fn that_frees(mut self) -> Procedure {
+    pub fn that_frees(mut self) -> Procedure {
         self.frees = true;
         self
     }

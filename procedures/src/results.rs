@@ -1,7 +1,7 @@
 //! How a procedure's answer becomes result tables, written straight into the reply's bytes in VoltDB's table
 //! form.
 
-use crate::{own_call::Message, parameter::Timestamp};
+use crate::{parameter::Timestamp, system_call::Message};
 use std::sync::LazyLock;
 use tollgate_schema::{codec::table::TableWriter, value::Decimal};
 
@@ -53,7 +53,7 @@ impl<'a> Results<'a> {
         });
     }
 
-    /// An answer for the server itself, in the place of a table: see [`crate::own_call`].
+    /// An answer for the server itself, in the place of a table: see [`crate::system_call`].
     pub fn message(&mut self, answer: &impl Message) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; 4]);

@@ -13,14 +13,13 @@ use tollgate_schema::{
     catalog::{Catalog, ProcedureDecl},
     codec::{ParamReader, RawParam, TableHeader},
     ring::Ring,
-    store::Store,
-    typed::Access,
     types::Type,
 };
 use tollgate_sql::{
-    ChangeSize, Datum, Environment, ErrorKind, Partitions, PlanBudget, Query, Script, PlanContext, SqlError,
+    ChangeSize, Datum, Environment, ErrorKind, Partitions, PlanBudget, PlanContext, Query, Script, SqlError,
     SqlType, Statement, Usage, cast, describe_view, limits::ARRAY_BYTES_MAX, plan,
 };
+use tollgate_storage::{Store, typed::Access};
 
 /// What a statement may hold to sort, group and join: as much as VoltDB allows for its temporary tables.
 const MEMORY_BYTES_MAX: usize = 100 << 20;
@@ -30,16 +29,13 @@ const ANSWER_BYTES_MAX: usize = 40 << 20;
 
 /// The procedure that a declaration's SQL is. `None`: it has no SQL. An error says why it can't run over this
 /// catalogue.
-pub(crate) fn procedure(
-    declaration: &ProcedureDecl,
-    catalog: &Catalog,
-) -> Option<Result<Procedure, SqlError>> {
+pub fn procedure(declaration: &ProcedureDecl, catalog: &Catalog) -> Option<Result<Procedure, SqlError>> {
     declaration.statements().map(|text| compile(declaration, text, catalog, &PlanBudget::default()))
 }
 
 /// What of `after` can't be planned although it could in `before`, or was not there: a change must not break
 /// a procedure or a view in silence.
-pub(crate) fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<String> {
+pub fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<String> {
     // Every node plans the whole catalog when it loads it, so its procedures and views share one budget.
     let (budget, earlier) = (&PlanBudget::default(), &PlanBudget::default());
     let fault = |declaration: &ProcedureDecl, catalog, budget| {
@@ -65,7 +61,7 @@ pub(crate) fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<Stri
 }
 
 /// Why views that are not stored can't be read, for the server's log.
-pub(crate) fn view_warnings(catalog: &Catalog) -> impl Iterator<Item = String> {
+pub fn view_warnings(catalog: &Catalog) -> impl Iterator<Item = String> {
     let faults = catalog
         .query_views
         .iter()

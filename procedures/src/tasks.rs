@@ -5,15 +5,15 @@
 
 use crate::{
     abort::Abort,
-    own_call::{SystemCall, own_call},
     procedure::Procedure,
+    system_call::{SystemCall, system_call},
     transaction::{MultiTx, Tx},
 };
 use rustc_hash::FxHashMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use tollgate_schema::{store::Store, typed::Access};
+use tollgate_storage::{Store, typed::Access};
 
-own_call! {
+system_call! {
     /// Runs a task in the partition that the caller names. Answers how many rows each of its statements
     /// changed.
     RunTaskInPartition("@RunTaskInPartition") -> Vec<i64> {
@@ -21,14 +21,14 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// The same in all partitions.
     RunTaskEverywhere("@RunTaskEverywhere") -> Vec<i64> {
         number: i64,
     }
 }
 
-own_call! {
+system_call! {
     /// The same for a task that is short by itself, and is not to be undone when the machine is busy: a
     /// change of the schema.
     RunShortTaskEverywhere("@RunShortTaskEverywhere") -> Vec<i64> {
@@ -36,14 +36,14 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// Runs a task that only reads, in the partition that the caller names.
     ReadTaskInPartition("@ReadTaskInPartition") -> Vec<i64> {
         number: i64,
     }
 }
 
-own_call! {
+system_call! {
     /// The same in all partitions.
     ReadTaskEverywhere("@ReadTaskEverywhere") -> Vec<i64> {
         number: i64,
@@ -116,7 +116,7 @@ impl Drop for Ticket<'_> {
 }
 
 /// The procedures for the tasks left there.
-pub(crate) fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
+pub fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
     fn in_partition<C: SystemCall<Answer = Vec<i64>> + 'static>(
         tasks: Arc<Tasks>,
         number: fn(C) -> i64,

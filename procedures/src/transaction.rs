@@ -4,13 +4,8 @@ use crate::{
     abort::Abort,
     interrupt::{Checkpoint, Interrupt, NEVER},
 };
-use tollgate_schema::{
-    catalog::TableId,
-    ring::Ring,
-    store::{Store, WriteError},
-    typed::Access,
-    value::Value,
-};
+use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
+use tollgate_storage::{Store, WriteError, typed::Access};
 
 /// What a procedure decided that judges a risk, next to its reply: for counters, and for whoever explains it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,7 +75,7 @@ pub struct Tx<'a> {
     tables: &'a [TableId],
     now_us: i64,
     seed: u64,
-    pub(crate) decision: Decision,
+    pub decision: Decision,
     interrupt: &'a Interrupt,
     /// For that.
     number: u64,
@@ -132,7 +127,7 @@ impl<'a> Tx<'a> {
         z ^ (z >> 31)
     }
 
-    pub(crate) fn checkpoint(&self) -> Checkpoint<'a> {
+    pub fn checkpoint(&self) -> Checkpoint<'a> {
         Checkpoint(self.interrupt, self.number)
     }
 
@@ -178,7 +173,7 @@ pub struct MultiTx<'a> {
     tables: &'a [TableId],
     now_us: i64,
     seed: u64,
-    pub(crate) decision: Decision,
+    pub decision: Decision,
     interrupt: &'a Interrupt,
     number: u64,
 }
@@ -220,12 +215,12 @@ impl<'a> MultiTx<'a> {
         self.ring
     }
 
-    pub(crate) fn checkpoint(&self) -> Checkpoint<'a> {
+    pub fn checkpoint(&self) -> Checkpoint<'a> {
         Checkpoint(self.interrupt, self.number)
     }
 
     /// The tables of all partitions.
-    pub(crate) fn stores(&mut self) -> &mut [&'a mut Store] {
+    pub fn stores(&mut self) -> &mut [&'a mut Store] {
         &mut self.stores
     }
 

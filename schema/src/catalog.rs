@@ -413,7 +413,7 @@ impl Catalog {
 
 impl TableDef {
     /// What stands in the place of a table that was dropped, so that those behind it keep their numbers.
-    pub(crate) fn dropped(id: TableId) -> TableDef {
+    pub fn dropped(id: TableId) -> TableDef {
         let column = ColumnDef {
             name: "GONE".to_owned(),
             column_type: Type::TinyInt,

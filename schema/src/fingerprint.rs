@@ -2,7 +2,7 @@
 //! catalogue (`docs/FORMAT.md`, "Fingerprint of a catalogue"). Pure.
 
 use crate::{
-    catalog::{Catalog, TableOrganization, TableDef, TableKind},
+    catalog::{Catalog, TableDef, TableKind, TableOrganization},
     ddl,
     value::Value,
 };

@@ -2,7 +2,7 @@
 //! are.
 
 use crate::{
-    catalog::{Aggregate, Catalog, ColumnDef, GroupExpr, TableOrganization, TableDef, TableId, TableKind},
+    catalog::{Aggregate, Catalog, ColumnDef, GroupExpr, TableDef, TableId, TableKind, TableOrganization},
     record::{decode_row, encode_row},
     row::{RowBuf, RowRef},
     types::Type,

@@ -137,7 +137,7 @@ impl ColumnWriter<'_> {
 }
 
 /// Checks a value and appends it to the part of the row it belongs to.
-pub(crate) fn encode(
+pub fn encode(
     table: &TableDef,
     column: &ColumnDef,
     value: &Value,
@@ -192,7 +192,7 @@ pub fn is_of_type(value: &Value, column_type: Type) -> bool {
 
 /// Appends a value that is of the column's type, or NULL.
 #[inline(always)]
-pub(crate) fn write(value: &Value, column_type: Type, fixed: &mut Vec<u8>, tail: &mut Vec<u8>) {
+pub fn write(value: &Value, column_type: Type, fixed: &mut Vec<u8>, tail: &mut Vec<u8>) {
     match value {
         Value::Null => write_null(column_type, fixed, tail),
         Value::TinyInt(number) => fixed.extend_from_slice(&number.to_le_bytes()),
@@ -234,7 +234,7 @@ pub fn column_value(table: &TableDef, row: RowRef<'_>, column: usize) -> Value {
 }
 
 /// The value of that type in that place of the row, which has one there.
-pub(crate) fn value_at(row: RowRef<'_>, slot: Slot, column_type: Type) -> Value {
+pub fn value_at(row: RowRef<'_>, slot: Slot, column_type: Type) -> Value {
     match slot {
         Slot::Fixed { offset } => fixed_value(row, offset as usize, column_type),
         Slot::Tail { ordinal } => match (row.tail_value(ordinal as usize), column_type) {

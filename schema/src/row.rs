@@ -17,10 +17,10 @@ use crate::{
 };
 
 /// Bytes by which a stored row says where its tail is.
-pub(crate) const TAIL_PLACE_BYTES: usize = 8;
+pub const TAIL_PLACE_BYTES: usize = 8;
 
 /// The widest stored row of a history: two of them fill a chunk.
-pub(crate) const HISTORY_ROW_BYTES_MAX: usize = 4080;
+pub const HISTORY_ROW_BYTES_MAX: usize = 4080;
 
 /// The length a NULL has in a tail.
 pub const TAIL_NULL: u32 = u32::MAX;
@@ -83,7 +83,7 @@ impl Layout {
     }
 
     /// Bytes of a stored row: the fixed part, and where the tail is.
-    pub(crate) fn stored_width(&self) -> usize {
+    pub fn stored_width(&self) -> usize {
         self.fixed_width + if self.tail_columns > 0 { TAIL_PLACE_BYTES } else { 0 }
     }
 }
@@ -183,7 +183,7 @@ impl<'a> RowRef<'a> {
 
 /// The first value of a well-formed tail and the tail after it.
 #[inline]
-pub(crate) fn split_tail_value(tail: &[u8]) -> (Option<&[u8]>, &[u8]) {
+pub fn split_tail_value(tail: &[u8]) -> (Option<&[u8]>, &[u8]) {
     let (length, rest) = tail.split_at(4);
     match u32::from_le_bytes(length.try_into().expect("four bytes")) {
         TAIL_NULL => (None, rest),

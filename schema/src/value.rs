@@ -1,8 +1,8 @@
 //! A single value, away from its row. Events of policies, ad hoc SQL, loaders and HTTP use it; compiled
 //! procedures read their rows as they are.
 
-mod arithmetic;
-mod convert;
+pub mod arithmetic;
+pub mod convert;
 pub mod decimal;
 mod display;
 pub mod number;

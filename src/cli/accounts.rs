@@ -153,7 +153,7 @@ impl User {
                 Name { name, api }.change_user(|| Ok(json!({ "password": new_password()? })), "has a new password")
             }
             UserAction::Password { name: None, api } => {
-                let old = crate::tools::client::Credentials::of_environment()?.password;
+                let old = tollgate_client::Credentials::of_environment()?.password;
                 let answer = api.post(&path(&["session", "password"]), &json!({ "old": old, "new": new_password()? }))?;
                 api.print(&answer, |_| "you have a new password: set TOLLGATE_PASSWORD to it".to_string())
             }

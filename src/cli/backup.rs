@@ -1,20 +1,18 @@
 //! `tollgate backup`: a running node's state, copied to a directory or an object store.
 
 use super::{
-    moment,
     options::Http,
     output::{bytes_text, print_line},
-};
-use crate::{
-    backup::{PointInTime, Progress, save, target},
-    config::{BackupDestination, S3Config},
-    os::clock,
-    tools::client::http,
+    time,
 };
 use anyhow::Result;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{process::ExitCode, time::Duration};
+use tollgate_client::http;
+use tollgate_config::{BackupDestination, S3Config};
+use tollgate_services::backup::{PointInTime, Progress, save, target};
+use tollgate_sys::clock;
 
 /// Copy the state of a running node, consistent over all partitions, to a directory or an object store; only
 /// what is new is copied again
@@ -25,7 +23,7 @@ pub(super) struct Backup {
     place: Destination,
     /// How long older backups stay, as 12h or 7d, so that `restore --until` can go back to any moment since;
     /// without it, as long as the last one said, or not at all
-    #[arg(long, value_name = "TIME", value_parser = moment::duration)]
+    #[arg(long, value_name = "TIME", value_parser = time::duration)]
     keep: Option<Duration>,
     /// Take what a node has although its cluster has no leader; acknowledged decisions may be missing
     #[arg(long)]
@@ -70,7 +68,7 @@ impl Backup {
         http::get(&self.http.http, "/api/v1/health")?;
         let path =
             format!("/api/v1/admin/backup{}", if self.without_leader { "?without-leader" } else { "" });
-        let mut ask = |request: &crate::backup::protocol::Request| {
+        let mut ask = |request: &tollgate_services::backup::protocol::Request| {
             let request = serde_json::to_vec(request)?;
             let answer = http::post(&self.http.http, &path, &request)?;
             Ok(Box::new(answer) as Box<dyn std::io::Read>)

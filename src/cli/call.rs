@@ -4,14 +4,14 @@ use super::{
     options::Server,
     output::{print_error, print_json, print_line, table_json, table_text},
 };
-use crate::tools::client::{
-    CallResponse, Connection,
-    declared::{self, DeclaredProcedure},
-};
 use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::json;
 use std::process::ExitCode;
+use tollgate_client::{
+    CallResponse, Connection,
+    catalog::{self, DeclaredProcedure},
+};
 use tollgate_procedures::parameter::CSV_NULL;
 use tollgate_schema::{types::Type, value::Value};
 
@@ -45,7 +45,7 @@ impl Call {
         let values = if self.procedure.starts_with('@') {
             self.arguments.iter().map(|text| guess(text)).collect()
         } else {
-            convert(&declared::procedure(&mut connection, &self.procedure)?, &self.arguments)?
+            convert(&catalog::procedure(&mut connection, &self.procedure)?, &self.arguments)?
         };
         let answer = connection.call(&self.procedure, &values)?;
         self.print(&answer)?;
@@ -94,7 +94,7 @@ fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>
             usage.join(", ")
         );
     }
-    let convert = |(parameter, text): (&declared::DeclaredField, &String)| match text.as_str() {
+    let convert = |(parameter, text): (&catalog::DeclaredField, &String)| match text.as_str() {
         text if is_null(text) => Ok(Value::Null),
         // Microseconds, as on the other ways in.
         text if parameter.declared_type == Type::Timestamp
@@ -119,7 +119,7 @@ fn guess(text: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use declared::DeclaredField;
+    use catalog::DeclaredField;
 
     #[test]
     fn arguments_take_the_declared_types() {

@@ -6,20 +6,18 @@ use super::{
     output::{Grid, grouped, print_json, print_line, time_text},
     serve::Serve,
 };
-use crate::{
-    os::{clock, stop::StopSignal},
-    peers::{
-        joining,
-        report::{ClusterReport, NodeReport, Outage, Role},
-    },
-    tools::client::{ServerAddress, http},
-};
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 use serde_json::json;
 use std::{process::ExitCode, time::Duration};
+use tollgate_client::{ServerAddress, http};
 use tollgate_cluster::consensus::check_removal;
+use tollgate_node::peers::{
+    joining,
+    report::{ClusterReport, NodeReport, Outage, Role},
+};
+use tollgate_sys::{clock, stop::StopSignal};
 
 /// Found a cluster, see how it is, change its leader and its members
 #[derive(Args)]

@@ -1,9 +1,9 @@
 //! The CSV reader for all commands that read data files. It is stricter than a spreadsheet: an unclosed quote
 //! is a fatal error, because it would silently merge the following rows into one value.
 
-use crate::limits::FRAME_BYTES_MAX;
 use csv::{ByteRecord, StringRecord};
 use std::io::BufRead;
+use tollgate_config::limits::FRAME_BYTES_MAX;
 use tollgate_schema::types::VALUE_BYTES_MAX;
 
 /// Limit on the fields of a record, above the column count of any table.

@@ -4,11 +4,11 @@ use super::{
     options::Http,
     output::{Grid, grouped, print_json, print_line},
 };
-use crate::tools::client::http;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use std::process::ExitCode;
+use tollgate_client::http;
 
 /// See how streams leave for Kafka clusters
 #[derive(Args)]

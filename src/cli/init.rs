@@ -5,10 +5,6 @@ use super::{
     output::{print_line, program},
     program::{Example, Program},
 };
-use crate::{
-    config::{Config, SAMPLE},
-    node::directory,
-};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use std::{
@@ -18,6 +14,8 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
+use tollgate_config::{Config, SAMPLE};
+use tollgate_node::runtime::directory;
 
 /// Write a commented tollgate.toml with every key and its default, and make the data directory
 #[derive(Args)]
@@ -94,8 +92,8 @@ fn sample_for(directory: &Path) -> Result<(String, PathBuf)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::CompiledSchemas::{Disabled, Enabled};
-    use tollgate_procedures::Registry;
+    use tollgate_config::CompiledSchemas::{Disabled, Enabled};
+    use tollgate_registry::Registry;
 
     #[test]
     fn the_example_is_opt_in_and_custom_schemas_are_enabled() {

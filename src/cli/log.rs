@@ -4,11 +4,6 @@ use super::{
     options,
     output::{Grid, bytes_text, grouped, print_line},
 };
-use crate::node::{
-    directory, log_repair,
-    recover::{self, Blocks},
-    upgrade,
-};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use std::{
@@ -21,6 +16,11 @@ use tollgate_cluster::{
     disk::{Disk, RealDisk},
     log::{self, LogReport, RecordSummary, RecoveredGroup, ValidLog},
     snapshot,
+};
+use tollgate_node::runtime::{
+    directory, log_repair,
+    recover::{self, Blocks},
+    upgrade,
 };
 
 /// Look into a log directory of a server that is not running

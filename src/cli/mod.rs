@@ -15,7 +15,6 @@ mod export;
 mod init;
 mod load;
 mod log;
-mod moment;
 mod new;
 mod options;
 mod output;
@@ -28,6 +27,7 @@ mod source;
 mod sql;
 mod status;
 mod stream;
+mod time;
 
 #[doc(hidden)]
 pub use load::rows_of_csv;
@@ -112,7 +112,7 @@ pub fn main(program: Program) -> ExitCode {
             return ExitCode::from(u8::try_from(code).unwrap_or(2));
         }
     };
-    let _flush = crate::os::logging::FlushOnDrop;
+    let _flush = tollgate_sys::logging::FlushOnDrop;
     match run(cli.command, program) {
         Ok(code) => code,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,

@@ -1,11 +1,12 @@
 //! Options that several commands take.
 
-use crate::{config::units, tools::client::ServerAddress};
 use clap::{
     Args,
     builder::{PathBufValueParser, TypedValueParser},
 };
 use std::path::PathBuf;
+use tollgate_client::ServerAddress;
+use tollgate_config::units;
 
 /// Where the server is, over the Volt port.
 #[derive(Args, Clone)]

@@ -2,7 +2,6 @@
 //! Texts that came from outside reach no terminal as they are: they could move its cursor, change what was
 //! printed before, or turn the reading direction. All ways out of here show such characters escaped.
 
-use crate::{os::logging, tools::client::ResultTable};
 use anyhow::Result;
 use serde_json::{Map, Value as Json, json};
 use std::{
@@ -10,10 +9,12 @@ use std::{
     fmt::Write as _,
     io::{self, Write},
 };
+use tollgate_client::ResultTable;
 use tollgate_schema::{
     codec::code,
     value::{Value, timestamp},
 };
+use tollgate_sys::logging;
 use tracing_subscriber::{
     field::MakeExt as _,
     fmt::{FormatFields, format},

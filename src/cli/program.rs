@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::ValueEnum;
-use tollgate_procedures::Registry;
+use tollgate_registry::Registry;
 
 /// The kind of binary that runs the command line.
 pub enum Program {

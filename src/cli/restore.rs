@@ -1,14 +1,10 @@
 //! `tollgate restore`: a data directory from a backup, or a look at the backup alone.
 
 use super::{
-    backup::{Bar, NOTES, Destination},
-    moment, options,
+    backup::{Bar, Destination, NOTES},
+    options,
     output::{grouped, print_line, program},
-};
-use crate::{
-    backup::{PointInTime, archive::Archive, restore::Restorable, target},
-    config::Config,
-    os::clock,
+    time,
 };
 use anyhow::Result;
 use clap::Args;
@@ -16,6 +12,9 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
+use tollgate_config::Config;
+use tollgate_services::backup::{PointInTime, archive::Archive, restore::Restorable, target};
+use tollgate_sys::clock;
 
 /// Make a data directory from a backup, as it was at any moment that is kept; or only check the backup
 #[derive(Args)]
@@ -35,7 +34,7 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let until_us = self.until.as_deref().map(|text| moment::parse(text, clock::wall_us())).transpose();
+        let until_us = self.until.as_deref().map(|text| time::parse(text, clock::wall_us())).transpose();
         let until_us = until_us.map_err(|reason| anyhow::anyhow!("--until: {reason}"))?;
         let target = target::to_read(self.place.place(), &self.place.s3())?;
         let archive = Archive::open(&*target)?;

@@ -6,10 +6,10 @@ use super::{
     source::schema_file,
     sql::schema_of,
 };
-use crate::tools::client::Connection;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Subcommand};
 use std::{path::PathBuf, process::ExitCode};
+use tollgate_client::Connection;
 use tollgate_schema::{catalog::Catalog, ddl};
 
 /// Compare a server's schema with a file, or make it that

@@ -1,14 +1,7 @@
 //! `tollgate serve`: a server until SIGINT or SIGTERM.
 
 use super::{options, output::log_fields, program::Program};
-use crate::{
-    config::{CompiledSchemas, Config},
-    node::directory,
-    os::{logging, stop::StopSignal},
-    packs,
-    peers::joining,
-    server::Node,
-};
+use crate::server::Node;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use std::{
@@ -17,8 +10,11 @@ use std::{
     process::ExitCode,
     sync::Arc,
 };
-use tollgate_procedures::Registry;
+use tollgate_config::{CompiledSchemas, Config, packs};
+use tollgate_node::{peers::joining, runtime::directory};
+use tollgate_registry::Registry;
 use tollgate_schema::catalog::TableDef;
+use tollgate_sys::{logging, stop::StopSignal};
 use tracing_subscriber::EnvFilter;
 
 /// Start a server; Ctrl-C or SIGTERM stops it cleanly

@@ -1,15 +1,13 @@
 //! `tollgate status`: how a server is, from its statistics and its health over HTTP.
 
 use super::output::{Grid, bytes_text, duration_text, grouped, print_json, print_line, table_json};
-use crate::{
-    status::identity::host_id,
-    tools::client::{Connection, ResultTable, ServerAddress, http},
-};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde_json::{Map, Value as Json};
 use std::{collections::BTreeMap, net::SocketAddr, process::ExitCode};
+use tollgate_client::{Connection, ResultTable, ServerAddress, http};
 use tollgate_schema::value::Value;
+use tollgate_services::status::identity::host_id;
 
 /// Show health, tables with their memory, procedures, latency and the log of a server
 #[derive(Args)]
@@ -336,12 +334,10 @@ fn latency(latency: &ResultTable) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        tools::client::CallResponse,
-        wire::volt::system::{catalog, facts::*, statistics},
-    };
     use expect_test::expect;
     use serde_json::json;
+    use tollgate_api_volt::system_tables::{catalog, info::*, statistics};
+    use tollgate_client::CallResponse;
     use tollgate_schema::{
         catalog::Catalog,
         codec::{ParamWriter, response::Response},

@@ -4,17 +4,15 @@ use super::{
     options::Http,
     output::{print_json, print_line, time_text},
 };
-use crate::{
-    format::url,
-    os::{clock, stop::StopSignal},
-    tools::client::http,
-};
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value as Json, json};
 use std::{process::ExitCode, time::Duration};
-use tollgate_schema::nearest::did_you_mean;
+use tollgate_client::http;
+use tollgate_formats::url;
+use tollgate_schema::suggest::did_you_mean;
+use tollgate_sys::{clock, stop::StopSignal};
 
 /// Read the streams that transactions append to
 #[derive(Args)]
@@ -128,7 +126,13 @@ impl Tail {
     }
 
     /// Prints a partition's rows from `offset` to its end now, and moves `offset` there.
-    fn print_from(&self, stream: &StreamInfo, partition: u16, offset: &mut u64, stop: &StopSignal) -> Result<usize> {
+    fn print_from(
+        &self,
+        stream: &StreamInfo,
+        partition: u16,
+        offset: &mut u64,
+        stop: &StopSignal,
+    ) -> Result<usize> {
         let mut printed = 0;
         while !stop.is_stopped() {
             let path = format!(

@@ -1,39 +1,40 @@
 //! Constructs the components of a node in two layers: the database core, and the services on top of it.
 //! Both are private to `server`. Other modules receive only the components that they use.
 
-use crate::{
+use anyhow::Result;
+use std::sync::Arc;
+use tollgate_config::{Config, replicated::ReplicatedConfig};
+use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedures};
+use tollgate_node::{
     calls::{
         change_control::ChangeControl, latency::Latency, router::CallRouter, schema_change::SchemaChanges,
         slots::Slots,
     },
-    config::{Config, replicated::ReplicatedConfig},
-    memory_pool::MemoryPool,
-    node::{
-        clock_monitor::ClockMonitor, executors::Executors, replication::Replication,
-        snapshot_thread::SnapshotTrigger, status_board::StatusBoard, watchdog::Watchdog,
-    },
-    os::{clock, process::CpuLoad, usage},
     peers::cluster::Cluster,
     ports::{
         client::ServerTls,
         port::{Ports, TlsFailureHook},
     },
+    runtime::{
+        clock_monitor::ClockMonitor, executors::Executors, replication::Replication,
+        snapshot_thread::SnapshotTrigger, status_board::StatusBoard, watchdog::Watchdog,
+    },
+    security::{Origin, Security},
+    traces::Tracer,
+};
+use tollgate_registry::SharedRegistry;
+use tollgate_schema::ring::Ring;
+use tollgate_services::{
     rules::RulesService,
     schema_registry::Schemas,
-    security::{Origin, Security},
     sql::SqlService,
     status::{
         identity::NodeIdentity,
         node_status::{ProcessMonitor, StatusSource},
         service::HealthMonitor,
     },
-    traces::Tracer,
 };
-use anyhow::Result;
-use std::sync::Arc;
-use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedures};
-use tollgate_procedures::SharedRegistry;
-use tollgate_schema::ring::Ring;
+use tollgate_sys::{clock, memory_pool::MemoryPool, process::CpuLoad, usage};
 
 /// Handles to the replicated database and its threads.
 pub(super) struct Core {

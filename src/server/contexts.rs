@@ -1,16 +1,14 @@
 //! Selects the components that each front end receives.
 
 use super::components::{Core, Services};
-use crate::{
-    status::{connections::Connections, consumer_lag::ConsumerLagSource, former_packs::HistoricalExposures},
-    wire::{
-        http::{AdminContext, HttpContext},
-        kafka::server::KafkaContext,
-        postgres::PostgresContext,
-        volt::server::{SystemContext, VoltContext},
-    },
-};
 use std::sync::Arc;
+use tollgate_api_http::{AdminContext, HttpContext};
+use tollgate_api_kafka::KafkaContext;
+use tollgate_api_postgres::PostgresContext;
+use tollgate_api_volt::{SystemContext, VoltContext};
+use tollgate_services::status::{
+    connections::Connections, consumer_lag::ConsumerLagSource, historical_packs::HistoricalExposures,
+};
 
 pub(super) fn volt(core: &Core, services: &Services) -> Arc<VoltContext> {
     Arc::new(VoltContext {

@@ -1,18 +1,10 @@
 //! What only the leader does: it brings in the schemas, coordinates Kafka's groups and topics, and exports.
 //! All that these know is rows, so each tenure begins by reading them, as a node alone does at its start.
-//! What it does for rules is in [`crate::rules::duties`], what it does for tasks in [`super::tasks`].
+//! What it does for rules is in [`tollgate_services::rules::background`], what it does for tasks in [`super::tasks`].
 
 use super::{
     components::{Core, Services},
     contexts,
-};
-use crate::{
-    export::{self, Exports, SourceNode},
-    node::{executor::Input, replication::Leadership, thread::guarded},
-    os::clock,
-    schema_registry::Schemas,
-    security::Security,
-    wire::kafka::server::KafkaPort,
 };
 use anyhow::{Context, Result, anyhow};
 use parking_lot::Mutex;
@@ -24,10 +16,20 @@ use std::{
     },
     time::{Duration, Instant},
 };
+use tollgate_api_kafka::KafkaPort;
 use tollgate_cluster::consensus::{Consensus, LeaderEpoch};
 use tollgate_engine::engine::Engine;
-use tollgate_procedures::schema_change::{GIVEN_AT_START, SchemaChange};
-use tollgate_schema::store::Store;
+use tollgate_node::{
+    runtime::{executor::Input, replication::Leadership, thread::guarded},
+    security::Security,
+};
+use tollgate_registry::schema_change::{GIVEN_AT_START, SchemaChange};
+use tollgate_services::{
+    export::{self, Exports, SourceNode},
+    schema_registry::Schemas,
+};
+use tollgate_storage::Store;
+use tollgate_sys::clock;
 
 const UNFIT_SCHEMAS: &str = "the data cannot go on with the server's schemas";
 const LEADER_CHANGED: &str = "nothing was done: the leader has changed";

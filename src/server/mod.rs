@@ -7,13 +7,47 @@ mod leader;
 mod security;
 mod tasks;
 
-use crate::{
-    backup::continuous::{BackupParts, BackupStatus, BackupThread},
+use anyhow::{Context, Result};
+use components::{Core, Services};
+use crossbeam::channel::{Receiver, unbounded};
+use leader::LeaderTasks;
+use parking_lot::{Mutex, RwLock};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Weak},
+    thread::JoinHandle,
+    time::Duration,
+};
+use tokio::{
+    net::{TcpListener, TcpSocket},
+    runtime::Handle,
+    sync::mpsc,
+};
+use tollgate_api_volt::SystemState;
+use tollgate_cluster::{
+    consensus::{Actions, Consensus, FOUNDER, GROUP, MemberConfig},
+    disk::RealDisk,
+    log::{self, LogBatch, LogWriter},
+};
+use tollgate_config::{Config, Durability, limits};
+use tollgate_engine::{engine::Engine, expiry::Retention, partition::Partition};
+use tollgate_node::{
     calls::router::CallRouter,
-    config::{Config, Durability},
-    export::ExportedStreams,
-    limits,
-    node::{
+    peers::{
+        cluster::Cluster,
+        digests,
+        profile::Profile,
+        relay::Arrival,
+        send_queue::SendQueues,
+        transport::{PeersThread, TransportParts},
+    },
+    ports::{
+        client::ServerTls,
+        exposure,
+        listeners::{self, Addresses, Listeners},
+        port::Ports,
+    },
+    runtime::{
         clock_monitor::ClockMonitor,
         directory::DataDirectory,
         executor::{Executor, ExecutorContext, ExecutorMailbox, Input},
@@ -31,56 +65,24 @@ use crate::{
         upgrade,
         watchdog::WatchdogThread,
     },
-    os::{
-        allocator, clock, logging, open_files,
-        threads::{self, Processors},
-        usage,
-    },
-    peers::{
-        cluster::Cluster,
-        comparer,
-        outlet::SendQueues,
-        profile::Profile,
-        relay::Arrival,
-        transport::{PeersThread, TransportParts},
-    },
-    ports::{
-        client::ServerTls,
-        listeners::{self, Addresses, Listeners},
-        port::Ports,
-        reach,
-    },
+};
+use tollgate_registry::{Registry, SharedRegistry};
+use tollgate_rules::formats::tokens;
+use tollgate_schema::{fingerprint::LegacyCatalogs, ring::Ring};
+use tollgate_services::{
+    backup::continuous::{BackupParts, BackupStatus, BackupThread},
+    export::ExportedStreams,
     schema_registry::Schemas,
     status::{
         identity::NodeIdentity,
         node_status::{NodeStatus, ProcessMonitor},
     },
-    wire::{self, volt::server::SystemState},
 };
-use anyhow::{Context, Result};
-use components::{Core, Services};
-use crossbeam::channel::{Receiver, unbounded};
-use leader::LeaderTasks;
-use parking_lot::{Mutex, RwLock};
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Weak},
-    thread::JoinHandle,
-    time::Duration,
+use tollgate_sys::{
+    allocator, clock, logging, open_files,
+    threads::{self, Processors},
+    usage,
 };
-use tokio::{
-    net::{TcpListener, TcpSocket},
-    runtime::Handle,
-    sync::mpsc,
-};
-use tollgate_cluster::{
-    consensus::{Actions, Consensus, FOUNDER, GROUP, MemberConfig},
-    disk::RealDisk,
-    log::{self, LogBatch, LogWriter},
-};
-use tollgate_engine::{engine::Engine, expiry::Retention, partition::Partition};
-use tollgate_procedures::{Registry, SharedRegistry, rules::tokens};
-use tollgate_schema::{fingerprint::LegacyCatalogs, ring::Ring};
 
 /// A node alone that does not lead by then has a disk that does not answer.
 const LEADING_MAX: Duration = Duration::from_secs(60);
@@ -116,7 +118,7 @@ impl Node {
         config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         registry.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         config.check_cluster()?;
-        config.export.iter().try_for_each(crate::export::check_features)?;
+        config.export.iter().try_for_each(tollgate_services::export::check_features)?;
         let token_key = config.token_key()?;
         tokens::check(&registry.decision_policies(), token_key.as_ref()).map_err(anyhow::Error::msg)?;
         open_files::allow_all(config.limits.connections, limits::EXTRA_CONNECTIONS);
@@ -127,7 +129,7 @@ impl Node {
         }
         directory.hold_to_token_key(token_key.map(|key| key.fingerprint()).as_deref())?;
         // Data may have users, which is known only when it is read.
-        reach::check(&config, config.names_users() || !directory.is_new() || directory.member.is_some())?;
+        exposure::check(&config, config.names_users() || !directory.is_new() || directory.member.is_some())?;
         BackupThread::check(&config)?;
         let listeners = Listeners::bind(&config.listen, config.net_core)?;
         let addresses = listeners.addresses()?;
@@ -475,7 +477,7 @@ fn start_executors(
 ) -> Result<Vec<JoinHandle<()>>> {
     let Core { config, executors, replication, router, .. } = core;
     let compare_every = Duration::from_millis(config.cluster.compare_every_ms);
-    let comparer = || comparer::start(replication.clone(), executors.clone(), compare_every);
+    let comparer = || digests::start(replication.clone(), executors.clone(), compare_every);
     let comparer = config.cluster.is_on().then(comparer).transpose()?;
     for partition in &mut partitions {
         partition.comparer.clone_from(&comparer);
@@ -543,7 +545,7 @@ fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
 /// Has the HTTP port, and the log, say how far recovery is.
 async fn tell_recovery(http: &TcpListener, tls: Option<Arc<ServerTls>>, progress: Arc<RecoveryProgress>) {
     tokio::select! {
-        () = wire::http::recovering::serve(http, tls, progress.clone()) => {}
+        () = tollgate_api_http::recovering::serve(http, tls, progress.clone()) => {}
         () = progress.log() => {}
     }
 }
@@ -587,19 +589,23 @@ fn start_net(
                 helper.help(executors.mailboxes(), |round| replication.gather(round)).await
             });
             let front_watch = tokio::spawn(front.clone().watch());
-            let volt = tokio::spawn(wire::volt::server::serve(volt, volt_context, front.clone()));
-            let http =
-                tokio::spawn(wire::http::serve(http, contexts::http(&core, &services), front.clone(), admin));
+            let volt = tokio::spawn(tollgate_api_volt::serve(volt, volt_context, front.clone()));
+            let http = tokio::spawn(tollgate_api_http::serve(
+                http,
+                contexts::http(&core, &services),
+                front.clone(),
+                admin,
+            ));
             let kafka = tokio::spawn(duties.kafka.clone().serve(kafka));
             let postgres =
-                tokio::spawn(wire::postgres::serve(postgres, contexts::postgres(&core, &services)));
+                tokio::spawn(tollgate_api_postgres::serve(postgres, contexts::postgres(&core, &services)));
             if core.cluster.is_some() {
                 tokio::spawn(duties.clone().follow_leadership());
             }
             if core.config.durability == Durability::Sync {
                 tokio::spawn(log_end::keep_current(core.config.data_dir.clone(), core.replication.clone()));
             }
-            let rules = tokio::spawn(crate::rules::duties::run(services.rules.clone()));
+            let rules = tokio::spawn(tollgate_services::rules::background::run(services.rules.clone()));
             let tasks = tokio::spawn(tasks::run(tasks::Scheduler::new(&core, &services)));
             let watch = tokio::spawn(keep_up(core.clone(), services.status.process.clone(), duties.clone()));
             let relays = tokio::spawn(security::take_relays(core.clone(), services.clone(), front, relays));

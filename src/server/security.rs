@@ -2,21 +2,21 @@
 //! certificates, and takes the clients that other nodes pass on.
 
 use super::components::{Core, Services};
-use crate::{
-    config::Config,
-    node::directory::DataDirectory,
+use anyhow::Result;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::mpsc::Receiver;
+use tollgate_api_volt::{SystemState, answer_node};
+use tollgate_config::Config;
+use tollgate_node::{
     peers::{
         cluster::Cluster,
         relay::{Arrival, Service},
     },
-    ports::{client::ServerTls, listeners::Addresses, reach},
+    ports::{client::ServerTls, exposure, listeners::Addresses},
+    runtime::directory::DataDirectory,
     security::{Security, audit},
-    wire::volt::server::{SystemState, answer_node},
 };
-use anyhow::Result;
-use std::{sync::Arc, time::Duration};
-use tokio::sync::mpsc::Receiver;
-use tollgate_schema::store::Store;
+use tollgate_storage::Store;
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
@@ -32,8 +32,8 @@ pub(super) fn check(
     // A node that has just joined gets its users with the data, and lets nobody in until then.
     let awaits_users = directory.member.is_some() && store.catalog().tables.is_empty() && !security.is_open();
     let has_users = security.has_users() || awaits_users;
-    reach::check(config, has_users)?;
-    reach::declare(config, at, has_users);
+    exposure::check(config, has_users)?;
+    exposure::declare(config, at, has_users);
     Ok(())
 }
 
@@ -72,7 +72,12 @@ pub(super) async fn take_relays(
     }
 }
 
-async fn take_relay(core: &Core, services: &Services, front: &Arc<SystemState>, arrival: Arrival) -> Result<()> {
+async fn take_relay(
+    core: &Core,
+    services: &Services,
+    front: &Arc<SystemState>,
+    arrival: Arrival,
+) -> Result<()> {
     let cluster = core.cluster.as_ref().expect("only a cluster has a peers' port");
     let (stream, service, voucher) = cluster.accept(arrival).await?;
     let (stream, service, channel) = match service {

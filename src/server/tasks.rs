@@ -3,19 +3,18 @@
 //! repeats a run. It never knows: what a procedure does.
 
 use super::components::{Core, Services};
-use crate::{
-    calls::{
-        CallError, change_control::ChangeControl, latency::Latency, own, router::CallRouter,
-        schema_change::SchemaChanges, single::SingleCall,
-    },
-    node::replication::Replication,
-    os::clock,
-    security::Security,
-};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::sleep,
+};
+use tollgate_node::{
+    calls::{
+        CallError, change_control::ChangeControl, latency::Latency, router::CallRouter,
+        schema_change::SchemaChanges, single::SingleCall, system,
+    },
+    runtime::replication::Replication,
+    security::Security,
 };
 use tollgate_procedures::{
     Kind,
@@ -25,6 +24,7 @@ use tollgate_schema::{
     codec::ParamWriter,
     task::{ErrorAction, Schedule, TaskDef, TaskScope},
 };
+use tollgate_sys::clock;
 
 /// A task that runs more often than this keeps no time and no identities: they would cost more than a run
 /// that comes early after a failover.
@@ -82,8 +82,8 @@ async fn follow_catalog(scheduler: &Arc<Scheduler>) {
             runner.abort();
             if !enabled().any(|now| now.name == name && now.schedule == task.schedule) {
                 // If this fails, the task's first run may come early when it is enabled again.
-                let _ =
-                    own::call(&scheduler.router, Some(0), TaskTimeKeep { task: name, since_us: None }).await;
+                let _ = system::call(&scheduler.router, Some(0), TaskTimeKeep { task: name, since_us: None })
+                    .await;
             }
         }
         while runners.try_join_next().is_some() {}
@@ -141,7 +141,7 @@ impl Runner {
         let (router, TaskDef { name, schedule, on_error, .. }) = (&self.scheduler.router, &self.task);
         let mut since_us = clock::wall_us();
         if self.keeps_time() {
-            let begin = || own::call(router, Some(0), TaskTimeBegin { task: name.clone() });
+            let begin = || system::call(router, Some(0), TaskTimeBegin { task: name.clone() });
             since_us = with_retries(begin).await.unwrap_or(since_us);
         }
         let mut logged = (String::new(), 0);
@@ -179,7 +179,11 @@ impl Runner {
             since_us = schedule.since_us(due_us, clock::wall_us());
             if self.keeps_time() {
                 let keep = || {
-                    own::call(router, Some(0), TaskTimeKeep { task: name.clone(), since_us: Some(since_us) })
+                    system::call(
+                        router,
+                        Some(0),
+                        TaskTimeKeep { task: name.clone(), since_us: Some(since_us) },
+                    )
                 };
                 // Without it a successor makes the run again, whose identity is known.
                 let _ = with_retries(keep).await;

@@ -15,7 +15,7 @@ use rdkafka::{
 };
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
-use tollgate::wire::kafka::protocol::{
+use tollgate_protocol::kafka::messages::{
     Request, Response,
     list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
 };

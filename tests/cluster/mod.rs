@@ -13,7 +13,7 @@ mod members;
 mod stalls;
 
 use crate::support::{Server, cluster::Cluster, line, wait};
-use tollgate::tools::audit::Audit;
+use tollgate_loadgen::audit::Audit;
 use tollgate_schema::value::Value;
 
 const CARDS: i32 = 20;

@@ -7,7 +7,7 @@ use std::{
     path::Path,
     process::Stdio,
 };
-use tollgate::tools::client::{Credentials, http::request};
+use tollgate_client::{Credentials, http::request};
 
 const ARGUMENTS: [&str; 9] =
     ["demo", "--volt-port", "0", "--http-port", "0", "--kafka-port", "0", "--cards", "300"];

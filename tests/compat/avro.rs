@@ -1,11 +1,13 @@
 //! Topics in Avro, and the schema registry behind them, as Confluent's own client uses them: records by their
 //! schema's number in and out, the registry of this server or of another one, across kills.
 
-use crate::compat::tools;
-use crate::support::{
-    Server, Settings,
-    avro::{get, post, read, start},
-    http, line, programs,
+use crate::{
+    compat::tools,
+    support::{
+        Server, Settings,
+        avro::{get, post, read, start},
+        http, line, programs,
+    },
 };
 use rdkafka::{
     Message as _,
@@ -13,7 +15,7 @@ use rdkafka::{
 };
 use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
-use tollgate::tools::client::Connection;
+use tollgate_client::Connection;
 use tollgate_schema::value::Value;
 
 /// Runs the client and returns its output.

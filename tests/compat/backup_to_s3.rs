@@ -1,8 +1,10 @@
 //! Backups in an S3 server that checks signatures: by the command, and continuously by a node that is killed
 //! at each step, loses its store, and loses its leadership. Each is proven by restoring it.
 
-use crate::compat::tools::Service;
-use crate::support::{Server, Settings, cluster::Cluster, http, line, programs, wait};
+use crate::{
+    compat::tools::Service,
+    support::{Server, Settings, cluster::Cluster, http, line, programs, wait},
+};
 use serde_json::Value as Json;
 use std::{
     fs,
@@ -10,12 +12,10 @@ use std::{
     process::{Command, Stdio},
 };
 use tempfile::TempDir;
-use tollgate::{
-    backup::{PointInTime, archive::Archive, restore::Restorable, target},
-    config::S3Config,
-    os::clock,
-};
+use tollgate_config::S3Config;
 use tollgate_schema::value::Value;
+use tollgate_services::backup::{PointInTime, archive::Archive, restore::Restorable, target};
+use tollgate_sys::clock;
 
 const SMALL: &str = "[log]\nsegment_bytes = \"1MiB\"\n";
 

@@ -2,11 +2,12 @@
 //! every compression, a group whose members come and go, times and offsets, administration, logins over TLS,
 //! and the metro's own topics. The programs are in tests/kafka; each checks its results itself.
 
-use crate::compat::tools;
-use crate::support::{Server, Settings, certificates::Authority, line, programs};
+use crate::{
+    compat::tools,
+    support::{Server, Settings, certificates::Authority, line, programs},
+};
 use std::process::Command;
-use tollgate::tools::client::Connection;
-use tollgate::tools::client::Credentials;
+use tollgate_client::{Connection, Credentials};
 use tollgate_schema::value::Value;
 
 /// What a client that can everything is asked.

@@ -1,13 +1,13 @@
 //! Third-party clients that log in over TLS.
 
-use crate::compat::tools::{self, psql};
-use crate::support::{
-    Settings, certificates::Authority, cluster::Cluster, line, programs, security::*, wait,
+use crate::{
+    compat::tools::{self, psql},
+    support::{Settings, certificates::Authority, cluster::Cluster, line, programs, security::*, wait},
 };
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use serde_json::json;
 use std::process::Command;
-use tollgate::tools::client::Credentials;
+use tollgate_client::Credentials;
 
 #[test]
 fn curl_gets_a_secure_cookie_over_tls_1_2() {

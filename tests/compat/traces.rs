@@ -1,9 +1,11 @@
 //! Spans of HTTP calls and Kafka records, decoded with the official OTLP definitions.
 
-use crate::compat::tools::Service;
-use crate::support::{http, kafka_client::KafkaClient, traces::*, wait};
+use crate::{
+    compat::tools::Service,
+    support::{http, kafka_client::KafkaClient, traces::*, wait},
+};
 use serde_json::{Value as Json, json};
-use tollgate_engine::records::{BatchWriter, Compression, NewRecord};
+use tollgate_protocol::kafka::records::{BatchWriter, Compression, NewRecord};
 
 #[test]
 fn sampled_calls_are_children_of_their_callers_and_show_no_parameter() {

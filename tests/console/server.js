@@ -8,7 +8,7 @@ const path = require("node:path");
 const zlib = require("node:zlib");
 const payments = require("./payments");
 
-const FILES = path.join(__dirname, "../../console");
+const FILES = path.join(__dirname, "../../crates/api-http/console");
 const KINDS = { ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".svg": "image/svg+xml" };
 
 const OPEN = { user: null, roles: [], permissions: ["ADMIN"], login_required: false, single_sign_on: false };

@@ -9,13 +9,10 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
-use tollgate::{
-    backup::{archive::Archive, restore::Restorable, target::Directory},
-    product_registry,
-    server::Node,
-    tools::client::Connection,
-};
+use tollgate::{product_registry, server::Node};
+use tollgate_client::Connection;
 use tollgate_schema::value::Value;
+use tollgate_services::backup::{archive::Archive, restore::Restorable, target::Directory};
 
 fn golden(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)

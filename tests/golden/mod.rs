@@ -1,6 +1,6 @@
 //! A block of version 1 as it was first written: it is read for ever, and what is written today is the same
 //! bytes. (The log and snapshot files have theirs in `cluster/tests/golden`, snapshot sections in
-//! `schema/tests/store/golden`; a whole data directory is in [`data_directory`].)
+//! `crates/storage/tests/store/golden`; a whole data directory is in [`data_directory`].)
 //!
 //! `TOLLGATE_WRITE_GOLDEN=1 cargo test --test all golden` writes a missing file; others never change.
 
@@ -9,7 +9,8 @@ mod data_directory;
 use bytes::Bytes;
 use std::{path::PathBuf, sync::Arc};
 use tollgate_engine::block;
-use tollgate_schema::{catalog::Catalog, ddl, dynamic, store::Store, value::Value};
+use tollgate_schema::{catalog::Catalog, ddl, value::Value};
+use tollgate_storage::{Store, dynamic};
 
 /// Every organisation of a table, and every type.
 const DDL: &str = "

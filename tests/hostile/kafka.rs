@@ -8,16 +8,18 @@ use crate::support::{
 };
 use rand::{Rng as _, RngCore as _, SeedableRng as _, rngs::SmallRng};
 use std::{io::Write as _, net::Shutdown, time::Duration};
-use tollgate::wire::kafka::protocol::{
-    ApiKey, ErrorCode, Reader, Request, Response,
-    api_versions::ApiVersionsRequest,
-    create_topics::{CreatableTopic, CreateTopicsRequest},
-    field::Secret,
-    metadata::MetadataRequest,
-    sasl_authenticate::SaslAuthenticateRequest,
-    sasl_handshake::SaslHandshakeRequest,
+use tollgate_protocol::kafka::{
+    messages::{
+        ApiKey, ErrorCode, Reader, Request, Response,
+        api_versions::ApiVersionsRequest,
+        create_topics::{CreatableTopic, CreateTopicsRequest},
+        field::Secret,
+        metadata::MetadataRequest,
+        sasl_authenticate::SaslAuthenticateRequest,
+        sasl_handshake::SaslHandshakeRequest,
+    },
+    records::{Compression, Producer},
 };
-use tollgate_engine::records::{Compression, Producer};
 use tollgate_schema::value::Value;
 
 const FRAME_BYTES_MAX: i32 = 32 << 20;
@@ -272,7 +274,7 @@ fn kafka_batches_that_lie_to_a_plain_log() {
 fn with_logins() -> Server {
     let more = "[[users]]\nname = 'clerk'\npassword = 'pencil and paper'\nroles = ['admin']\n\
         [kafka]\nsasl = ['PLAIN']\nplain_without_tls = true\n[security]\nlogin_attempts = 100000\n";
-    let credentials = tollgate::tools::client::Credentials {
+    let credentials = tollgate_client::Credentials {
         user: "clerk".into(),
         password: "pencil and paper".into(),
         ..Default::default()

@@ -12,14 +12,16 @@ use std::{
     thread,
     time::Duration,
 };
-use tollgate::wire::kafka::protocol::{
-    ApiKey, ErrorCode, Request, Response,
-    api_versions::ApiVersionsRequest,
-    fetch::{FetchPartition, FetchRequest, FetchTopic},
-    metadata::MetadataRequest,
-    sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
+use tollgate_protocol::kafka::{
+    messages::{
+        ApiKey, ErrorCode, Request, Response,
+        api_versions::ApiVersionsRequest,
+        fetch::{FetchPartition, FetchRequest, FetchTopic},
+        metadata::MetadataRequest,
+        sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
+    },
+    records::Compression,
 };
-use tollgate_engine::records::Compression;
 use tollgate_schema::value::Value;
 
 /// How many connections each port takes, as the server says itself.

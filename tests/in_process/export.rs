@@ -19,15 +19,15 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tollgate::export::facts::{ExportState, PartitionExportStatus};
-use tollgate::{
-    config::Config,
-    format::topic_identity::{declared_id, number_of},
-    server::Node,
-    tools::client::Connection,
-};
-use tollgate_procedures::{Abort, Procedure, Registry, Tx, builtin::logs::LogRead};
-use tollgate_schema::{dynamic, typed::Access, value::Value};
+use tollgate::server::Node;
+use tollgate_client::Connection;
+use tollgate_config::Config;
+use tollgate_formats::topic_identity::{declared_id, number_of};
+use tollgate_procedures::{Abort, Procedure, Tx, builtin::logs::LogRead};
+use tollgate_registry::Registry;
+use tollgate_schema::value::Value;
+use tollgate_services::export::stats::{ExportState, PartitionExportStatus};
+use tollgate_storage::{dynamic, typed::Access};
 
 const DDL: &str = "
     CREATE TABLE cards (id INTEGER NOT NULL, PRIMARY KEY (id));

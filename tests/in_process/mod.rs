@@ -5,11 +5,12 @@ mod http;
 mod schema_registry;
 mod topic_removal;
 
-use tollgate::{calls::own, server::Node};
-use tollgate_procedures::own_call::SystemCall;
+use tollgate::server::Node;
+use tollgate_node::calls::system;
+use tollgate_procedures::system_call::SystemCall;
 
 /// Calls a system procedure and waits for its result.
 fn call_system<C: SystemCall>(node: &Node, partition: Option<u16>, call: C) -> C::Answer {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(own::call(node.router(), partition, call)).unwrap()
+    runtime.block_on(system::call(node.router(), partition, call)).unwrap()
 }

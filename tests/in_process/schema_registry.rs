@@ -1,13 +1,11 @@
 //! The built-in Avro schema registry.
 
 use std::sync::Arc;
-use tollgate::{
-    calls::own,
-    config::Config,
-    schema_registry::{Schemas, SchemasError},
-    server::Node,
-};
+use tollgate::server::Node;
+use tollgate_config::Config;
+use tollgate_node::calls::system;
 use tollgate_procedures::builtin::registry::SchemaKeep;
+use tollgate_services::schema_registry::{Schemas, SchemasError};
 
 fn node(directory: &std::path::Path) -> Node {
     let mut config = Config {
@@ -21,7 +19,7 @@ fn node(directory: &std::path::Path) -> Node {
     }
     config.log.segment_bytes = 1 << 20;
     config.limits.disk_free_bytes = 0;
-    Node::start(config, Arc::new(tollgate_procedures::transit::registry())).expect("the node starts")
+    Node::start(config, Arc::new(tollgate_metro::registry())).expect("the node starts")
 }
 
 fn runtime() -> tokio::runtime::Runtime {
@@ -93,7 +91,7 @@ fn changes_come_in_pages_and_nonsense_is_told() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = node(directory.path());
     let keep = |number: i64, change: Vec<u8>| {
-        own::call(node.router(), Some(0), SchemaKeep { number, change: change.into() })
+        system::call(node.router(), Some(0), SchemaKeep { number, change: change.into() })
     };
     runtime().block_on(async {
         // More than one page of them.

@@ -2,14 +2,13 @@
 
 use super::call_system;
 use std::{path::Path, sync::Arc};
-use tollgate::{config::Config, server::Node};
-use tollgate_procedures::{
-    Registry,
-    builtin::{
-        groups::{CommittedOffset, GroupCommit, GroupOffsets},
-        topics::{TopicList, TopicMake, TopicRemove},
-    },
+use tollgate::server::Node;
+use tollgate_config::Config;
+use tollgate_procedures::builtin::{
+    groups::{CommittedOffset, GroupCommit, GroupOffsets},
+    topics::{TopicList, TopicMake, TopicRemove},
 };
+use tollgate_registry::Registry;
 
 fn start(directory: &Path) -> Node {
     let text = format!(

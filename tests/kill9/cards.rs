@@ -2,7 +2,7 @@
 //! done. A card belongs to one connection and one partition, so what was done is a prefix of what was sent.
 
 use crate::support::line::{self, MORNING_MS};
-use tollgate::tools::client::Connection;
+use tollgate_client::Connection;
 use tollgate_schema::value::Value;
 
 pub(super) const CARDS: i32 = 96;

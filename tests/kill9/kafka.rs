@@ -18,18 +18,20 @@ use std::{
     },
     time::Duration,
 };
-use tollgate::wire::kafka::protocol::{
-    ApiKey, ErrorCode, Request, Response,
-    create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
-    fetch::{FetchPartition, FetchRequest, FetchTopic},
-    heartbeat::HeartbeatRequest,
-    init_producer_id::InitProducerIdRequest,
-    join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
-    offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
-    offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
-    sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
+use tollgate_protocol::kafka::{
+    messages::{
+        ApiKey, ErrorCode, Request, Response,
+        create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
+        fetch::{FetchPartition, FetchRequest, FetchTopic},
+        heartbeat::HeartbeatRequest,
+        init_producer_id::InitProducerIdRequest,
+        join_group::{JoinGroupRequest, JoinGroupRequestProtocol},
+        offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+        offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
+        sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
+    },
+    records::{Batches, Compression, Producer},
 };
-use tollgate_engine::records::{Batches, Compression, Producer};
 use tollgate_schema::value::Value;
 
 const ROUNDS: u32 = 20;

@@ -10,7 +10,7 @@ use std::{
     },
     thread::JoinHandle,
 };
-use tollgate::tools::client::{CallResponse, Pipeline, Reply};
+use tollgate_client::{CallResponse, Pipeline, Reply};
 use tollgate_schema::value::Value;
 
 const WINDOW: u32 = 64;
@@ -106,7 +106,7 @@ fn make(
     card: &Card,
     operation: Operation,
     tag: Tag,
-) -> Result<(), tollgate::tools::client::ClientError> {
+) -> Result<(), tollgate_client::ClientError> {
     let (id, station) = (Value::Integer(card.id), Value::Integer(card.station()));
     let (procedure, values) = match operation {
         Operation::Tap { at_ms } => {

@@ -159,7 +159,8 @@ fn what_is_no_message_or_too_much_is_refused() {
     assert_like(&client.replies().join("; "), "E 22021…; Z I");
     client.send("B", "\0\0\0\0\x7f\x7f");
     assert_like(&client.sync(), "E 08P01…; Z I");
-    (0..=tollgate::limits::POSTGRES_PORTALS_MAX).for_each(|number| client.bind(&number.to_string(), ""));
+    (0..=tollgate_config::limits::POSTGRES_PORTALS_MAX)
+        .for_each(|number| client.bind(&number.to_string(), ""));
     assert_like(&client.sync(), "…; E 54000: a connection keeps at most 64 cursors…; Z I");
     client.send_bytes(b"Q\x7f\0\0\0");
     assert_like(&client.replies().join("; "), "E 08P01: a message of 2130706432 bytes…are taken");

@@ -10,10 +10,8 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value as Json, json};
 use std::thread;
 use tollgate::testing::Database;
-use tollgate_procedures::{
-    Registry,
-    rules::{answer, message},
-};
+use tollgate_registry::Registry;
+use tollgate_rules::formats::{json_event, json_response};
 use tollgate_schema::{codec::ParamReader, value::timestamp};
 use tollgate_testkit::published_assessment::{
     Assessment, BLOCKED_MERCHANT, BLOCKED_USER, Counters, Request, published_assessment, random_request,
@@ -54,7 +52,7 @@ fn answer_in_process(seed: u64, requests: u32) {
         at_ms = random_time_after(at_ms, &mut below(&mut random));
         let request = random_request(USERS, &mut below(&mut random));
         parameters.clear();
-        message::read(request.body().as_bytes(), inputs, &policy.event.parameters, &mut parameters)
+        json_event::read(request.body().as_bytes(), inputs, &policy.event.parameters, &mut parameters)
             .unwrap_or_else(|error| panic!("{error}: {}", request.body()));
         let values = ParamReader::new(&parameters).expect("a parameter set");
         let values: Vec<_> =
@@ -62,7 +60,7 @@ fn answer_in_process(seed: u64, requests: u32) {
         database.now_us = at_ms * 1000;
         let answer = database.call(&policy.trigger.procedure, values).expect("a decision");
         json.clear();
-        answer::write_json(&policy.outputs, &answer.tables[0].rows[0], 0.0, &mut json);
+        json_response::write_json(&policy.outputs, &answer.tables[0].rows[0], 0.0, &mut json);
         let answer = serde_json::from_slice(&json).expect("an answer is JSON");
         let published = published_assessment(&request, &mut counters, at_ms);
         compare(&answer, &published)

@@ -10,7 +10,7 @@ use std::{
     path::Path,
     sync::mpsc,
 };
-use tollgate::tools::client::{CallResponse, Pipeline, Reply};
+use tollgate_client::{CallResponse, Pipeline, Reply};
 use tollgate_schema::value::{Value, timestamp};
 
 const DAY_US: i64 = 86_400_000_000;
@@ -120,7 +120,8 @@ enum Call {
 fn judged(server: &Server, payments: &[Payment]) -> Vec<Vec<String>> {
     let (sender, answers) = mpsc::channel();
     let on_reply = move |call: Call, reply: Reply<'_>| {
-        let answer = reply.response.map(|response| CallResponse::of(&response).expect("a reply that can be read"));
+        let answer =
+            reply.response.map(|response| CallResponse::of(&response).expect("a reply that can be read"));
         sender.send((call, answer)).expect("the test waits for it");
     };
     let mut pipeline = Pipeline::open(&server.volt.into(), 1000, on_reply).expect("the server is there");

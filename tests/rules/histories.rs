@@ -8,7 +8,7 @@ use crate::support::{
     wait,
 };
 use serde_json::{Value as Json, json};
-use tollgate_procedures::packs::TRANSIT;
+use tollgate_rules::bundled::TRANSIT;
 
 const MINUTE_MS: i64 = 60_000;
 

@@ -8,7 +8,7 @@ use std::{
     sync::{Barrier, mpsc},
     thread,
 };
-use tollgate::tools::client::{CallResponse, Pipeline, Reply};
+use tollgate_client::{CallResponse, Pipeline, Reply};
 
 const SCHEMA: &str = "
 CREATE TABLE payments (
@@ -99,7 +99,8 @@ fn pay_over_http(server: &Server, path: &str, payments: &[Payment], barrier: &Ba
 fn pay_over_volt(server: &Server, procedure: &str, payments: &[Payment], barrier: &Barrier) -> Vec<String> {
     let (sender, answers) = mpsc::channel();
     let on_reply = move |(), reply: Reply<'_>| {
-        let answer = reply.response.map(|response| CallResponse::of(&response).expect("a reply that can be read"));
+        let answer =
+            reply.response.map(|response| CallResponse::of(&response).expect("a reply that can be read"));
         sender.send(answer).expect("the test waits for it");
     };
     let mut pipeline = Pipeline::open(&server.volt.into(), 1000, on_reply).expect("the server is there");

@@ -3,7 +3,7 @@
 use super::*;
 use crate::support::kafka_client;
 use std::fs;
-use tollgate_engine::records::Compression;
+use tollgate_protocol::kafka::records::Compression;
 
 #[test]
 fn a_change_that_was_acknowledged_is_in_the_trail_after_a_kill() {
@@ -67,7 +67,7 @@ fn a_row_that_is_changed_taken_out_or_cut_off_is_found() {
 
 #[test]
 fn the_trail_is_exported_like_a_stream_and_verified_there() {
-    use tollgate_engine::records::Batches;
+    use tollgate_protocol::kafka::records::Batches;
     let target = Server::with(&Settings {
         more: "[[kafka.topics]]\nname = 'TOLLGATE_AUDIT'\npartitions = 1\n",
         ..Settings::default()

@@ -21,15 +21,13 @@ use std::{
     net::TcpStream,
     process::{Output, Stdio},
 };
-use tollgate::{
-    tools::client::{CallResponse, Connection, Credentials},
-    wire::kafka::protocol::{
-        ErrorCode, Request, Response,
-        fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
-        field::Secret,
-        sasl_authenticate::SaslAuthenticateRequest,
-        sasl_handshake::SaslHandshakeRequest,
-    },
+use tollgate_client::{CallResponse, Connection, Credentials};
+use tollgate_protocol::kafka::messages::{
+    ErrorCode, Request, Response,
+    fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
+    field::Secret,
+    sasl_authenticate::SaslAuthenticateRequest,
+    sasl_handshake::SaslHandshakeRequest,
 };
 use tollgate_schema::value::Value;
 

@@ -2,21 +2,23 @@
 
 use super::*;
 use crate::support::kafka_client::{batch, produce_request};
-use tollgate::wire::kafka::protocol::{
-    alter_configs::{AlterConfigsRequest, AlterConfigsResource},
-    create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic},
-    create_topics::{CreatableTopic, CreateTopicsRequest},
-    delete_groups::DeleteGroupsRequest,
-    delete_records::{DeleteRecordsRequest, DeleteRecordsTopic},
-    delete_topics::DeleteTopicsRequest,
-    describe_groups::DescribeGroupsRequest,
-    join_group::JoinGroupRequest,
-    list_offsets::{ListOffsetsRequest, ListOffsetsTopic},
-    metadata::{MetadataRequest, MetadataRequestTopic},
-    offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic},
+use tollgate_protocol::kafka::{
+    messages::{
+        alter_configs::{AlterConfigsRequest, AlterConfigsResource},
+        create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic},
+        create_topics::{CreatableTopic, CreateTopicsRequest},
+        delete_groups::DeleteGroupsRequest,
+        delete_records::{DeleteRecordsRequest, DeleteRecordsTopic},
+        delete_topics::DeleteTopicsRequest,
+        describe_groups::DescribeGroupsRequest,
+        join_group::JoinGroupRequest,
+        list_offsets::{ListOffsetsRequest, ListOffsetsTopic},
+        metadata::{MetadataRequest, MetadataRequestTopic},
+        offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic},
+    },
+    records::Compression,
 };
-use tollgate_engine::records::Compression;
-use tollgate_procedures::rights::Permission;
+use tollgate_registry::privileges::Permission;
 
 /// Users beside those who have one permission and its name in lower case. `vip` is a role of `ALLOW`.
 const OTHERS: [(&str, &[&str]); 5] = [

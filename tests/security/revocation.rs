@@ -3,7 +3,7 @@
 use super::*;
 use crate::support::kafka_client;
 use base64::{Engine, engine::general_purpose::STANDARD};
-use tollgate::wire::kafka::protocol::ApiKey;
+use tollgate_protocol::kafka::messages::ApiKey;
 
 /// Returns about 40 MB, which is more than socket buffers hold.
 const LARGE: &str = "SELECT REPEAT('x', 20000) FROM generate_series(1, 2000)";

@@ -1,9 +1,9 @@
 //! A member's system clock, which jumps, behind the same guard that the server uses.
 
 use rand::{Rng, rngs::SmallRng};
-use tollgate::os::clock_guard::{ClockGuard, Reading};
 use tollgate_cluster::consensus::Consensus;
 use tollgate_engine::engine::Engine;
+use tollgate_sys::clock_guard::{ClockGuard, Reading};
 
 const SKEW_MAX_US: i64 = 5_000_000;
 const DAY_US: i64 = 86_400_000_000;

@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 use tollgate_cluster::{
-    disk::{Disk, FaultyDisk, CrashRetention},
+    disk::{CrashRetention, Disk, FaultyDisk},
     snapshot::{self, SnapshotWriter},
 };
 use tollgate_engine::call::{PartitionId, Target};

@@ -12,17 +12,9 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
 };
-use tollgate::{
-    calls::volt::SystemError,
-    node::{
-        recover::Recovery,
-        recovery_progress::RecoveryProgress,
-        snapshot_files::{SnapshotDirectory, SnapshotFiles},
-    },
-};
 use tollgate_cluster::{
     consensus::{Actions, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, GROUP, LogEvent, MemberConfig, Now},
-    disk::{Disk, FaultyDisk, CrashRetention},
+    disk::{CrashRetention, Disk, FaultyDisk},
     log::{self, LogBatch, LogConfig, LogError, LogWriter},
 };
 use tollgate_engine::{
@@ -32,7 +24,15 @@ use tollgate_engine::{
     high_watermarks::HighWatermarks,
     partition::{PositionedSnapshot, Publish},
 };
-use tollgate_procedures::Registry;
+use tollgate_node::{
+    calls::volt::SystemError,
+    runtime::{
+        recover::Recovery,
+        recovery_progress::RecoveryProgress,
+        snapshot_files::{SnapshotDirectory, SnapshotFiles},
+    },
+};
+use tollgate_registry::Registry;
 use tollgate_schema::{
     codec::{frame, response::Response},
     ring::Ring,

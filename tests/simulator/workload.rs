@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 use tollgate_engine::call::{Batch, Call, PayloadKind, ReplySink, Target};
-use tollgate_procedures::{Abort, MultiTx, Procedure, Registry, Tx};
-use tollgate_schema::{
-    codec::ParamWriter, ddl, dynamic, record::decode_row, store::Store, typed::Access, value::Value,
-};
+use tollgate_procedures::{Abort, MultiTx, Procedure, Tx};
+use tollgate_registry::Registry;
+use tollgate_schema::{codec::ParamWriter, ddl, record::decode_row, value::Value};
+use tollgate_storage::{Store, dynamic, typed::Access};
 
 const DDL: &str = "
 CREATE TABLE counters (id BIGINT NOT NULL, value BIGINT NOT NULL, PRIMARY KEY (id));

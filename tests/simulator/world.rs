@@ -24,7 +24,8 @@ use tollgate_cluster::{
     replica::CommittedEntry,
 };
 use tollgate_engine::{call::Target, expiry::Retention};
-use tollgate_schema::{codec::status::Status, ddl, record, ring::Ring, store::Store, value::Value};
+use tollgate_schema::{codec::status::Status, ddl, record, ring::Ring, value::Value};
+use tollgate_storage::Store;
 
 const CLIENTS: usize = 8;
 const TICK_US: i64 = TICK_MS as i64 * 1_000;

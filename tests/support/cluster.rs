@@ -2,7 +2,7 @@
 
 use super::{Server, Settings, programs, server::free_address, wait};
 use std::{net::SocketAddr, process::Stdio, sync::Arc};
-use tollgate::peers::report::{ClusterReport, Role};
+use tollgate_node::peers::report::{ClusterReport, Role};
 use tollgate_testkit::cables::{self, Cables};
 
 pub(crate) struct Cluster {

@@ -7,13 +7,15 @@ use std::{
     io::{self, Read as _, Write as _},
     net::{SocketAddr, TcpStream},
 };
-use tollgate::wire::kafka::protocol::{
-    ApiKey, ErrorCode, Out, Reader, Request, Response,
-    offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
-    produce::{PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData},
-    write_request,
+use tollgate_protocol::kafka::{
+    messages::{
+        ApiKey, ErrorCode, Out, Reader, Request, Response,
+        offset_commit::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+        produce::{PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData},
+        write_request,
+    },
+    records::{BatchWriter, Compression, NewRecord, Producer},
 };
-use tollgate_engine::records::{BatchWriter, Compression, NewRecord, Producer};
 
 pub(crate) const PRODUCE_VERSION: i16 = 9;
 

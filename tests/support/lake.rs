@@ -7,7 +7,7 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
 };
-use tollgate::tools::client::Connection;
+use tollgate_client::Connection;
 use tollgate_schema::value::Value;
 
 /// A stream and a table with every type, and a replicated table.

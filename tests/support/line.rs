@@ -1,10 +1,8 @@
 //! The metro's line and its cards, as tests need them.
 
 use super::{Server, wait};
-use tollgate::tools::{
-    client::Connection,
-    simulate::line::{FARE_CENTS, STATIONS},
-};
+use tollgate_client::Connection;
+use tollgate_loadgen::simulate::line::{FARE_CENTS, STATIONS};
 use tollgate_schema::value::Value;
 
 /// An event time on a day when nothing else happens: 2023-11-14 22:13:20 UTC.

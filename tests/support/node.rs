@@ -1,7 +1,7 @@
 //! A node in the test's own process, for tests that bring a schema or look inside.
 
 use std::path::Path;
-use tollgate::config::Config;
+use tollgate_config::Config;
 
 /// On free ports and with small segments; the directory is made if it is missing.
 pub(crate) fn config(data_dir: &Path, partitions: u16) -> Config {

@@ -7,7 +7,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr, TcpStream},
     process::Output,
 };
-use tollgate::tools::client::Credentials;
+use tollgate_client::Credentials;
 
 /// The password of every test user.
 pub(crate) const PASSWORD: &str = "correct horse battery";

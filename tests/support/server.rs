@@ -13,7 +13,7 @@ use std::{
     process::{Child, Command, ExitStatus, Stdio},
 };
 use tempfile::TempDir;
-use tollgate::tools::client::{ClientError, Connection, Credentials, http};
+use tollgate_client::{ClientError, Connection, Credentials, http};
 
 /// The default log configuration in tests. Preallocating a full-size segment would dominate startup time.
 const SMALL_LOG: &str = "[log]\nsegment_bytes = '4MiB'\n";

@@ -2,7 +2,8 @@
 
 use super::{RawConnection, Server, render};
 use expect_test::expect;
-use tollgate::{tools::client::CallResponse, wire::volt::invocation::Invocation};
+use tollgate_client::CallResponse;
+use tollgate_protocol::volt::invocation::Invocation;
 use tollgate_schema::{
     codec::{ParamWriter, TableHeader, TableWriter},
     types::{Type, VARCHAR_DEFAULT},
@@ -16,7 +17,12 @@ fn raw(server: &Server) -> RawConnection {
 }
 
 /// Calls as clients call every partition: named, and with the same integer in front.
-fn call_partition(connection: &mut RawConnection, name: &str, partition: i32, more: &[Value]) -> CallResponse {
+fn call_partition(
+    connection: &mut RawConnection,
+    name: &str,
+    partition: i32,
+    more: &[Value],
+) -> CallResponse {
     let mut params = Vec::new();
     let mut writer = ParamWriter::new(&mut params);
     writer.put_i32(7);

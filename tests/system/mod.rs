@@ -12,14 +12,14 @@ mod statistics;
 use crate::support::node::config;
 use raw::RawConnection;
 use std::sync::Arc;
-use tollgate::{
-    config::Config,
-    server::Node,
-    tools::client::{CallResponse, Connection},
-    wire::volt::invocation::Invocation,
-};
-use tollgate_procedures::{Abort, Procedure, Registry, Tx};
-use tollgate_schema::{codec::ParamWriter, typed::Access as _, value::Value};
+use tollgate::server::Node;
+use tollgate_client::{CallResponse, Connection};
+use tollgate_config::Config;
+use tollgate_procedures::{Abort, Procedure, Tx};
+use tollgate_protocol::volt::invocation::Invocation;
+use tollgate_registry::Registry;
+use tollgate_schema::{codec::ParamWriter, value::Value};
+use tollgate_storage::typed::Access as _;
 
 const DDL: &str = "
     CREATE TABLE cards (

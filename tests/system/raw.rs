@@ -5,10 +5,8 @@ use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
 };
-use tollgate::{
-    tools::client::CallResponse,
-    wire::volt::{invocation::Invocation, login::LoginRequest},
-};
+use tollgate_client::CallResponse;
+use tollgate_protocol::volt::{invocation::Invocation, login::LoginRequest};
 use tollgate_schema::codec::{
     frame::{self, Frame},
     response::Response,

@@ -3,7 +3,7 @@
 
 use super::Server;
 use expect_test::expect;
-use tollgate_procedures::Registry;
+use tollgate_registry::Registry;
 use tollgate_schema::value::Value;
 
 fn serve(ddl: &str) -> Server {

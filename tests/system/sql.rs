@@ -277,7 +277,7 @@ fn times_are_the_transaction_s() {
     let answer = server.call_texts("@AdHoc", &["SELECT since FROM cards"]);
     let Value::Timestamp(first) = answer.tables[0].rows[0][0] else { panic!("{answer:?}") };
     let day_us = 86_400_000_000;
-    assert!((tollgate::os::clock::wall_us() - first).abs() < day_us, "{first}");
+    assert!((tollgate_sys::clock::wall_us() - first).abs() < day_us, "{first}");
     assert!(answer.tables[0].rows.iter().all(|row| row[0] == Value::Timestamp(first)));
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Server, render};
 use expect_test::expect;
-use tollgate_procedures::Registry;
+use tollgate_registry::Registry;
 use tollgate_schema::{codec::ParamWriter, value::Value};
 
 const DDL: &str = "

@@ -1,7 +1,7 @@
 //! `@Statistics` tells what happened.
 
 use super::Server;
-use tollgate::tools::client::ResultTable;
+use tollgate_client::ResultTable;
 use tollgate_schema::value::Value;
 
 impl Server {

@@ -1,24 +1,29 @@
 //! What three nodes cost beside one, and what clients see when one of them dies, falls silent or falls slow.
 //! All nodes and the generator share this machine and its disk.
 
+mod local_cluster;
 mod restarts;
-mod trio;
 pub(crate) mod upgrade;
 
-use std::time::Duration;
-
+use crate::{
+    clock,
+    contenders::{
+        Contender, Options,
+        tollgate::{Purpose, TRANSFER, Tollgate},
+    },
+    load::{
+        closed_loop::Closed,
+        connection::Connection,
+        open_loop::{self, Open, OpenResult},
+    },
+    machine,
+    median::middle,
+    node::history::{self, History},
+    transit::stream::TapStream,
+};
+use local_cluster::LocalCluster;
 use serde::Serialize;
-
-use crate::contenders::tollgate::{Purpose, TRANSFER, Tollgate};
-use crate::contenders::{Contender, Options};
-use crate::load::closed_loop::Closed;
-use crate::load::connection::Connection;
-use crate::load::open_loop::{self, Open, OpenResult};
-use crate::median::middle;
-use crate::node::history::{self, History};
-use crate::transit::stream::TapStream;
-use crate::{clock, machine};
-use trio::LocalCluster;
+use std::time::Duration;
 
 const LATENCY_RATE: f64 = 10_000.0;
 /// About one call for each partition each millisecond.

@@ -2,12 +2,14 @@
 //! `bench` itself frees as much memory. A virtual machine gives freed memory back to its host, and may stand
 //! still meanwhile, whoever has freed it.
 
+use super::{Run, local_cluster::LocalCluster};
+use crate::{
+    clock,
+    contenders::{Contender, tollgate::Tollgate},
+    machine,
+    node::history,
+};
 use std::time::Duration;
-
-use super::{Run, trio::LocalCluster};
-use crate::contenders::{Contender, tollgate::Tollgate};
-use crate::node::history;
-use crate::{clock, machine};
 
 /// Full load is measured over this fraction of the history.
 const HISTORY_PER_FULL_LOAD: u64 = 10;
@@ -44,7 +46,13 @@ impl Run<'_> {
     }
 
     /// Drops `freed` while taps go to the leader, and only waits then.
-    fn wait_after(&mut self, name: &str, trio: &LocalCluster, rate: f64, freed: impl Send) -> anyhow::Result<()> {
+    fn wait_after(
+        &mut self,
+        name: &str,
+        trio: &LocalCluster,
+        rate: f64,
+        freed: impl Send,
+    ) -> anyhow::Result<()> {
         machine::settle()?;
         let (through, seconds) = (history::connections(&trio.nodes[trio.leader()?])?, self.plan.seconds);
         let wait = || {

@@ -1,14 +1,14 @@
 //! `bench upgrade`: what callers see while three nodes are replaced by the steps of the Helm chart. It never
 //! knows Kubernetes: it takes the steps itself, and moves its callers as the chart's Service would.
 
+use super::{Figure, Plan, Run, local_cluster::LocalCluster, table};
+use crate::{
+    clock,
+    contenders::Options,
+    node::history::{self, History},
+    transit::stream::TapStream,
+};
 use std::{path::Path, time::Duration};
-
-use super::trio::LocalCluster;
-use super::{Figure, Plan, Run, table};
-use crate::clock;
-use crate::contenders::Options;
-use crate::node::history::{self, History};
-use crate::transit::stream::TapStream;
 
 /// The chart's `drainSeconds` and `minReadySeconds`.
 const DRAIN: &str = "5s";

@@ -8,13 +8,13 @@ pub(crate) mod process;
 pub(crate) mod redis;
 pub(crate) mod tollgate;
 
+use crate::{
+    transit::population::Population,
+    wire::{Codec, resp::Form},
+};
+use redis::Persistence;
 use std::net::TcpStream;
-
-use self::redis::Persistence;
-use self::tollgate::Purpose;
-use crate::transit::population::Population;
-use crate::wire::Codec;
-use crate::wire::resp::Form;
+use tollgate::Purpose;
 
 /// How a contender is driven best; chosen by measuring, overridable on the command line.
 #[derive(Clone, Copy, Debug)]

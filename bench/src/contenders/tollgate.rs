@@ -1,25 +1,33 @@
 //! Tollgate itself, started from its binary as a user would start it. The command line, the configuration
 //! keys and the addresses stand in this module and nowhere else in bench.
 
-use std::fmt::Write as _;
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
-
+use super::{
+    Contender, Options, Shape,
+    process::{Server, find_binary, free_port},
+};
+use crate::{
+    clock,
+    load::open_loop::Schedule,
+    transit::{
+        population::{Card, FARE_CENTS, Population, STATIONS, Station},
+        reference::Outcome,
+    },
+    wire::{
+        Codec,
+        http::{HttpCodec, post},
+        volt::{Parameter, VoltCodec, call_reply, encode_call, login_reply, login_request},
+    },
+};
 use anyhow::{Context, bail, ensure};
+use std::{
+    fmt::Write as _,
+    io::{Read, Write},
+    net::{Ipv4Addr, SocketAddr, TcpStream},
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 use tempfile::TempDir;
-
-use super::process::{Server, find_binary, free_port};
-use super::{Contender, Options, Shape};
-use crate::clock;
-use crate::load::open_loop::Schedule;
-use crate::transit::judge::Outcome;
-use crate::transit::population::{Card, FARE_CENTS, Population, STATIONS, Station};
-use crate::wire::Codec;
-use crate::wire::http::{HttpCodec, post};
-use crate::wire::volt::{Parameter, VoltCodec, call_reply, encode_call, login_reply, login_request};
 
 /// Calls sent before their replies are read while loading.
 const LOAD_BATCH: usize = 2_000;

@@ -1,15 +1,12 @@
 //! The fixed-rate phase. Each call has an intended time, start + i / rate, and its latency runs from there,
 //! whether or not the generator or the contender was late: nothing that a stall delays is left out.
 
+use super::{closed_loop::SILENCE_LIMIT_NS, connection::Connection, poll, tally::Tally};
+use crate::{
+    clock::now_ns,
+    transit::{reference::Outcome, stream::Tap},
+};
 use anyhow::ensure;
-
-use super::closed_loop::SILENCE_LIMIT_NS;
-use super::connection::Connection;
-use super::poll;
-use super::tally::Tally;
-use crate::clock::now_ns;
-use crate::transit::judge::Outcome;
-use crate::transit::stream::Tap;
 
 /// The generator sends calls and looks for replies this often. A wait for it is a part of a call's latency,
 /// so that no contender gains by it; and the generator leaves the processors to the contender meanwhile.

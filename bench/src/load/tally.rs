@@ -1,9 +1,7 @@
 //! What a phase counted and measured.
 
+use crate::{transit::reference::Outcome, wire::Reply};
 use hdrhistogram::Histogram;
-
-use crate::transit::judge::Outcome;
-use crate::wire::Reply;
 
 /// Longest latency told apart, ns: slower calls count as this.
 const MAX_LATENCY_NS: u64 = 60_000_000_000;

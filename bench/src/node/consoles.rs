@@ -1,5 +1,5 @@
 //! `bench consoles`: what open consoles cost a saturated node. No browser runs, since it would take the
-//! node's processors: bench sends the requests of console/live.js at that page's pace.
+//! node's processors: bench sends the requests of crates/api-http/console/live.js at that page's pace.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use crate::load::closed_loop::Closed;
 const CONSOLES: usize = 10;
 /// Phases without and with consoles take turns, because a machine's speed drifts.
 const TURNS: usize = 5;
-/// console/http.js has these two.
+/// crates/api-http/console/http.js has these two.
 const PAUSE: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(10);
 

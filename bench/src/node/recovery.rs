@@ -1,20 +1,22 @@
 //! `bench recovery`: how long a killed node takes until it answers again, with the log alone and with a
 //! snapshot.
 
-use std::path::Path;
-use std::time::Duration;
-
+use super::{
+    history::{self, Filled, History},
+    http,
+};
+use crate::{
+    clock,
+    contenders::{
+        Contender, Options,
+        tollgate::{START_LIMIT, Tollgate},
+    },
+    load::single::Caller,
+    transit::{reference::Outcome, stream::TapStream},
+};
 use anyhow::{Context, ensure};
 use serde::Serialize;
-
-use super::history::{self, Filled, History};
-use super::http;
-use crate::clock;
-use crate::contenders::tollgate::{START_LIMIT, Tollgate};
-use crate::contenders::{Contender, Options};
-use crate::load::single::Caller;
-use crate::transit::judge::Outcome;
-use crate::transit::stream::TapStream;
+use std::{path::Path, time::Duration};
 
 /// How long a snapshot of everything may take.
 pub(crate) const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);

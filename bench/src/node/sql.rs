@@ -1,21 +1,28 @@
 //! `bench sql`: what SQL costs. Procedures in SQL beside the same in Rust, queries over all taps, and the
 //! latency of taps while a dashboard asks.
 
-use std::time::Duration;
-
+use super::history::{self, Filled, History};
+use crate::{
+    clock,
+    contenders::{Contender, Options, tollgate::Tollgate},
+    load::{
+        closed_loop::Closed,
+        connection::Connection,
+        open_loop::{self, Open},
+    },
+    machine,
+    transit::{
+        reference::Outcome,
+        stream::{Tap, TapStream},
+    },
+    wire::{
+        Codec, Parsed, Reply,
+        volt::{self, Parameter},
+    },
+};
 use anyhow::ensure;
 use serde::Serialize;
-
-use super::history::{self, Filled, History};
-use crate::contenders::{Contender, Options, tollgate::Tollgate};
-use crate::load::closed_loop::Closed;
-use crate::load::connection::Connection;
-use crate::load::open_loop::{self, Open};
-use crate::transit::judge::Outcome;
-use crate::transit::stream::{Tap, TapStream};
-use crate::wire::volt::{self, Parameter};
-use crate::wire::{Codec, Parsed, Reply};
-use crate::{clock, machine};
+use std::time::Duration;
 
 /// They do what TopUp and RechargeCard do.
 const DDL: &str = "

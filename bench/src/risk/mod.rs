@@ -7,16 +7,11 @@
 pub(crate) mod engines;
 pub(crate) mod service;
 
-use std::collections::BTreeSet;
-
-use serde::Serialize;
-
 use crate::contenders::Options;
-
-use self::{
-    engines::{drools::Drools, esper::Esper},
-    service::fastapi::FastApi,
-};
+use engines::{drools::Drools, esper::Esper};
+use serde::Serialize;
+use service::fastapi::FastApi;
+use std::collections::BTreeSet;
 
 /// What `--contenders` accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

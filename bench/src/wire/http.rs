@@ -2,7 +2,7 @@
 //! that tell their length.
 
 use super::{Codec, Parsed, Reply, WireError};
-use crate::transit::judge::Outcome;
+use crate::transit::reference::Outcome;
 
 /// A request with a JSON body.
 pub(crate) fn post(path: &str, body: &str) -> Vec<u8> {

@@ -7,8 +7,7 @@ pub(crate) mod postgres;
 pub(crate) mod resp;
 pub(crate) mod volt;
 
-use crate::transit::judge::Outcome;
-use crate::transit::stream::Tap;
+use crate::transit::{reference::Outcome, stream::Tap};
 
 /// One reply to a call, borrowed from the read buffer.
 #[derive(Debug, PartialEq, Eq)]

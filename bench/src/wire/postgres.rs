@@ -1,10 +1,14 @@
 //! PostgreSQL's extended query protocol, version 3: one prepared statement, and for each tap Bind, Execute
 //! and Sync, so that each tap is a transaction of its own however many are in flight.
 
-use super::bytes::{Reader, frame_length};
-use super::{CallResult, Codec, Parsed, Reply, WireError};
-use crate::transit::judge::Outcome;
-use crate::transit::stream::{ENTRY, Tap};
+use super::{
+    CallResult, Codec, Parsed, Reply, WireError,
+    bytes::{Reader, frame_length},
+};
+use crate::transit::{
+    reference::Outcome,
+    stream::{ENTRY, Tap},
+};
 
 const PROTOCOL_VERSION: u32 = 196_608;
 const MAX_MESSAGE_BYTES: i32 = 64 << 20;

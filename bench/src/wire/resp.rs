@@ -1,10 +1,11 @@
 //! RESP2, Redis' protocol: commands as arrays of bulk strings, and the replies of FCALL.
 
-use std::io::Write;
-
 use super::{Codec, Parsed, Reply, WireError};
-use crate::transit::judge::Outcome;
-use crate::transit::stream::{ENTRY, Tap};
+use crate::transit::{
+    reference::Outcome,
+    stream::{ENTRY, Tap},
+};
+use std::io::Write;
 
 /// A bulk string longer than this is no answer of ours.
 const MAX_BULK_BYTES: usize = 1 << 20;

@@ -1,10 +1,14 @@
 //! The VoltDB client protocol, as far as a caller needs it: login, invocation version 0, and replies read up
 //! to the first row's first two cells.
 
-use super::bytes::{Reader, frame_length};
-use super::{CallResult, Codec, Parsed, Reply, WireError};
-use crate::transit::judge::Outcome;
-use crate::transit::stream::{ENTRY, Tap};
+use super::{
+    CallResult, Codec, Parsed, Reply, WireError,
+    bytes::{Reader, frame_length},
+};
+use crate::transit::{
+    reference::Outcome,
+    stream::{ENTRY, Tap},
+};
 
 /// The protocol's own limit on one message.
 const MAX_MESSAGE_BYTES: i32 = 52_428_800;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{InvalidReplica, Consensus, Digest, Frame};
+use super::{Consensus, Digest, Frame, InvalidReplica};
 
 #[derive(Default)]
 pub(super) struct Digests {

@@ -6,7 +6,9 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Heartbeat, MembershipError, Component, Consensus, Ineligibility, LogEvent, Now, TICK_MS, LeaderEpoch};
+use super::{
+    Component, Consensus, Heartbeat, Ineligibility, LeaderEpoch, LogEvent, MembershipError, Now, TICK_MS,
+};
 
 /// Clocks may differ by so much.
 const CLOCK_OFFSET_MAX_US: u64 = 500_000;
@@ -122,8 +124,9 @@ impl Consensus {
         if !self.replica.is_leader() {
             return Err(MembershipError::NotLeader);
         }
-        let is_eligible =
-            |member, beat: &Heartbeat| wanted.is_none_or(|wanted| wanted == member) && beat.impediment.is_none();
+        let is_eligible = |member, beat: &Heartbeat| {
+            wanted.is_none_or(|wanted| wanted == member) && beat.impediment.is_none()
+        };
         self.best_follower(is_eligible).ok_or(MembershipError::NoSuccessor)
     }
 

@@ -12,7 +12,6 @@
 //!
 //! It never knows: addresses, what an entry means, threads, clocks.
 
-mod copy;
 mod digests;
 mod frame;
 mod leadership;
@@ -23,6 +22,7 @@ mod progress;
 mod recovery;
 mod scrub;
 mod snapshots;
+mod staleness;
 mod view;
 
 use std::collections::BTreeMap;
@@ -38,12 +38,12 @@ use crate::replica::{
 };
 use peer::{Peer, RecentCommits};
 
-pub use copy::Staleness;
-pub use frame::{Heartbeat, Digest, Frame, FrameError, Ineligibility, LogStatus, Pause, Scrub};
+pub use frame::{Digest, Frame, FrameError, Heartbeat, Ineligibility, LogStatus, Pause, Scrub};
 pub use leadership::LeaderChange;
 pub use members::{MembershipError, check_removal};
 pub use progress::{Component, Outage, PROGRESS_CHECK_MS};
 pub use scrub::UnscrubbedMember;
+pub use staleness::Staleness;
 pub use view::{ClusterView, MemberView, Role};
 
 /// The raft group of all partitions. The numbers below it were those of single partitions in the first
@@ -187,7 +187,7 @@ pub struct Consensus {
     /// By what they are about.
     warnings: BTreeMap<&'static str, String>,
     commits: RecentCommits,
-    leader_beats: copy::LeaderHeartbeats,
+    leader_beats: staleness::LeaderHeartbeats,
     leadership: leadership::LeadershipState,
     snapshots: snapshots::SnapshotRetention,
     digests: digests::Digests,
@@ -234,7 +234,7 @@ impl Consensus {
             scrub: Scrub::default(),
             warnings: BTreeMap::new(),
             commits: RecentCommits::at(recovered_index),
-            leader_beats: copy::LeaderHeartbeats::default(),
+            leader_beats: staleness::LeaderHeartbeats::default(),
             leadership: leadership::LeadershipState::default(),
             digests: digests::Digests::default(),
         })

@@ -10,7 +10,7 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{Heartbeat, Consensus, Ineligibility, TICK_MS};
+use super::{Consensus, Heartbeat, Ineligibility, TICK_MS};
 
 /// Interval between calls of [`Consensus::check_progress`].
 pub const PROGRESS_CHECK_MS: u64 = 250;
@@ -270,7 +270,10 @@ impl Consensus {
         let voters = &self.replica.members().voters;
         let healthy = voters.iter().filter_map(|voter| self.peers.get(voter)).filter(|peer| {
             peer.is_alive(self.ticks)
-                && matches!(peer.beat, Heartbeat { impediment: None, is_applying: false, is_receiving: false, .. })
+                && matches!(
+                    peer.beat,
+                    Heartbeat { impediment: None, is_applying: false, is_receiving: false, .. }
+                )
         });
         healthy.count() > voters.len() / 2
     }

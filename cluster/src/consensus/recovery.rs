@@ -5,7 +5,7 @@
 //! replication has passed it. A power cut can leave every member with a floor that no log reaches, so the
 //! floor is lowered when the other voters prove that no better log exists.
 
-use super::{Heartbeat, Consensus, Frame, LogStatus};
+use super::{Consensus, Frame, Heartbeat, LogStatus};
 use crate::planted_bug::PlantedBug;
 use crate::replica::{Position, RaftMessage};
 

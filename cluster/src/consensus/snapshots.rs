@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{InvalidReplica, Consensus, SnapshotOffer, TICK_MS};
+use super::{Consensus, InvalidReplica, SnapshotOffer, TICK_MS};
 use crate::log::{Membership, SnapshotMeta};
 use crate::replica::{RaftMessage, Replica};
 

@@ -155,7 +155,11 @@ impl State {
             self.crashed = true;
             return Ok(OperationOutcome::Cut);
         }
-        Ok(if self.fail_at == Some(self.operations) { OperationOutcome::Failed } else { OperationOutcome::Done })
+        Ok(if self.fail_at == Some(self.operations) {
+            OperationOutcome::Failed
+        } else {
+            OperationOutcome::Done
+        })
     }
 
     /// Runs a change of names; a power cut in the middle of it leaves it undone or done but not durable.

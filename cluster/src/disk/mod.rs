@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use faulty::{FaultyDisk, CrashRetention};
+pub use faulty::{CrashRetention, FaultyDisk};
 pub use real::{DirectoryLock, RealDisk};
 
 /// A directory tree with explicit durability: nothing survives a power cut unless it was synced.

@@ -200,7 +200,8 @@ pub(super) fn decode_record_alone(segment: u64, offset: u64, record: &Bytes) -> 
     if record_len(header)? != record.len() || read_u32(header, 8) != record_crc(segment, offset, record) {
         return None;
     }
-    let place = RecordLocation { segment, offset, sequence: read_u64(header, 16), synced: read_u64(header, 24) };
+    let place =
+        RecordLocation { segment, offset, sequence: read_u64(header, 16), synced: read_u64(header, 24) };
     Some(RawRecord { place, payload: record.slice(RECORD_HEADER_BYTES..) })
 }
 

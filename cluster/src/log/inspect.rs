@@ -103,7 +103,11 @@ pub fn verify(disk: &dyn Disk, directory: &Path) -> Result<ValidLog, LogError> {
     read(disk, directory, &mut |_| ())
 }
 
-fn read(disk: &dyn Disk, directory: &Path, visit: &mut dyn FnMut(RecordSummary)) -> Result<ValidLog, LogError> {
+fn read(
+    disk: &dyn Disk,
+    directory: &Path,
+    visit: &mut dyn FnMut(RecordSummary),
+) -> Result<ValidLog, LogError> {
     let segments = scan::read_segments(disk, directory)?;
     let mut report = LogReport {
         segments: segments

@@ -3,23 +3,25 @@
 //!
 //! An invalid last record is truncated. Any other corruption is an error that names its location.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::path::Path;
-use std::sync::Arc;
-
+use super::{
+    batch::{GroupAppend, LogStart, Position},
+    error::LogError,
+    format,
+    index::{Location, LogIndex},
+    metadata::LogMetadata,
+    receipt::ReceiptFile,
+    scan::{self, SegmentFile, Tail},
+    segment::{SparePool, parse_spare_name, segment_name},
+    writer::{LogConfig, LogWriter},
+};
+use crate::disk::Disk;
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, HardState};
-
-use super::batch::{GroupAppend, LogStart, Position};
-use super::error::LogError;
-use super::format;
-use super::index::{Location, LogIndex};
-use super::ledger::LogMetadata;
-use super::receipt::ReceiptFile;
-use super::scan::{self, SegmentFile, Tail};
-use super::segment::{SparePool, parse_spare_name, segment_name};
-use super::writer::{LogConfig, LogWriter};
-use crate::disk::Disk;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    path::Path,
+    sync::Arc,
+};
 
 /// What the log holds of one group.
 #[derive(Clone)]

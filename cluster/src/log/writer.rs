@@ -4,23 +4,19 @@
 //! make durable it makes durable, in order. After any failed write or sync it is poisoned, because the kernel
 //! may have dropped the failed pages and would report success the next time.
 
-use std::path::PathBuf;
-use std::sync::Arc;
-
-use super::batch::{GroupAppend, LogBatch};
-use super::checksum;
-use super::copy::{LogFile, LogFiles};
-use super::error::LogError;
-use super::format::{
-    self, FORMAT_VERSION, PAYLOAD_BYTES_MAX, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader,
+use super::{
+    batch::{GroupAppend, LogBatch},
+    checksum,
+    copy::{LogFile, LogFiles},
+    error::LogError,
+    format::{self, FORMAT_VERSION, PAYLOAD_BYTES_MAX, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader},
+    index::Location,
+    metadata::{GroupState, LogMetadata, SegmentState},
+    receipt::ReceiptFile,
+    segment::{NewSpare, SparePool, segment_name},
 };
-use super::index::Location;
-use super::ledger::{GroupState, LogMetadata, SegmentState};
-use super::receipt::ReceiptFile;
-use super::segment::{NewSpare, SparePool, segment_name};
-use crate::DatabaseId;
-use crate::disk::DiskFile;
-use crate::planted_bug::PlantedBug;
+use crate::{DatabaseId, disk::DiskFile, planted_bug::PlantedBug};
+use std::{path::PathBuf, sync::Arc};
 
 /// When an append counts as done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::disk::{FaultyDisk, CrashRetention};
+use crate::disk::{CrashRetention, FaultyDisk};
 use crate::log::{LogBatch, LogConfig, LogWriter, RecoveredGroup, open};
 
 const GROUP: u32 = 3;

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use bytes::Bytes;
 
 use super::SnapshotHeader;
-use super::format::{self, ALIGN, FILE_HEADER_BYTES, FOOTER_BYTES, Corruption, SECTION_HEADER_BYTES};
+use super::format::{self, ALIGN, Corruption, FILE_HEADER_BYTES, FOOTER_BYTES, SECTION_HEADER_BYTES};
 
 /// Read of a section at once.
 const CHUNK_BYTES: usize = 256 * 1024;

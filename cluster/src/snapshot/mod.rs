@@ -3,10 +3,10 @@
 //! A container: it knows that there are sections, never what is in them. Runs on the snapshot thread; calls
 //! block on the disk, and the writer calls back after each chunk so that the thread can go slow.
 
-mod check;
+pub mod check;
 mod format;
-mod kept;
 mod read;
+mod retention;
 mod write;
 
 use std::io;
@@ -20,8 +20,8 @@ use crate::disk::Disk;
 use crate::log::SnapshotMeta;
 
 pub use check::check;
-pub use kept::RetainedSnapshots;
 pub use read::{Latest, open_file, open_latest};
+pub use retention::RetainedSnapshots;
 pub use write::{SnapshotWriter, remove_unfinished};
 
 /// What a snapshot is of.

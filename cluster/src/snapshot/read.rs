@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::format::{self, FORMAT_VERSION, Corruption};
+use super::format::{self, Corruption, FORMAT_VERSION};
 use super::{Snapshot, SnapshotError, file_name, list_indexes};
 use crate::disk::Disk;
 

@@ -53,7 +53,12 @@ fn decode_state(mut state: Bytes) -> Vec<Bytes> {
 type Cut = Option<SnapshotMeta>;
 
 /// Makes a state durable as a snapshot file; `None` when the power goes.
-fn write_snapshot(disk: &FaultyDisk, kept: &mut RetainedSnapshots, meta: &SnapshotMeta, state: &Bytes) -> Option<Cut> {
+fn write_snapshot(
+    disk: &FaultyDisk,
+    kept: &mut RetainedSnapshots,
+    meta: &SnapshotMeta,
+    state: &Bytes,
+) -> Option<Cut> {
     let head = crate::plain_head(GROUP, meta);
     let directory = Path::new("snap");
     let mut pace = |_| Ok(());

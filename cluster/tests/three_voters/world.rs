@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tollgate_cluster::disk::{FaultyDisk, CrashRetention};
+use tollgate_cluster::disk::{CrashRetention, FaultyDisk};
 use tollgate_cluster::replica::RaftMessage;
 
 use super::node::Running;
@@ -74,7 +74,8 @@ impl World {
     /// The process and the machine's power are gone; what the disk keeps of unsynced writes is drawn.
     fn power_cut(&mut self, member: usize) {
         self.crashes += 1;
-        let keep = [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset][self.random.random_range(0..3)];
+        let keep = [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset]
+            [self.random.random_range(0..3)];
         let seed = self.random.random();
         let Member { disk, running } = &mut self.members[member];
         *running = None;

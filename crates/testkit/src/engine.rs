@@ -3,15 +3,16 @@
 use bytes::Bytes;
 use std::sync::Arc;
 use tollgate_cluster::{
-    consensus::{LogEvent, ReadIndexRequest, ReplicatedLog, LeaderEpoch},
+    consensus::{LeaderEpoch, LogEvent, ReadIndexRequest, ReplicatedLog},
     replica::{CommittedEntry, EntryKind, Position},
 };
 use tollgate_engine::{
     engine::Engine,
     partition::{Partition, PartitionState},
 };
-use tollgate_procedures::Registry;
-use tollgate_schema::{ring::Ring, store::Store};
+use tollgate_registry::Registry;
+use tollgate_schema::ring::Ring;
+use tollgate_storage::Store;
 
 /// Empty partitions that lead in term 1.
 pub fn leading(registry: &Arc<Registry>, partitions: u16) -> Engine {

@@ -1,7 +1,7 @@
 //! Architectural rules that the crate graph does not enforce, such as the absence of IO in the deterministic
 //! core.
 
-use super::{Source, nothing_found, root, sources};
+use crate::{Source, nothing_found, root, sources};
 use std::fs;
 
 #[test]
@@ -24,24 +24,24 @@ fn every_crate_has_the_workspace_license() {
 fn decides(source: &Source) -> bool {
     let directories = [
         "schema/src/",
-        "sql/src/",
+        "crates/sql/src/",
         "procedures/src/",
         "cluster/src/replica/",
         "cluster/src/consensus/",
-        "engine/src/",
+        "crates/engine/src/",
     ];
     let files = [
-        "src/export/lake/layout.rs",
-        "src/export/lake/progress.rs",
-        "src/export/progress.rs",
-        "src/export/verdict.rs",
-        "src/security/backlog.rs",
-        "src/security/token.rs",
-        "src/security/verifier.rs",
+        "crates/services/src/export/lake/layout.rs",
+        "crates/services/src/export/lake/progress.rs",
+        "crates/services/src/export/progress.rs",
+        "crates/services/src/export/retry.rs",
+        "crates/node/src/security/backlog.rs",
+        "crates/node/src/security/token.rs",
+        "crates/node/src/security/verifier.rs",
     ];
     // Readers of streams wait for a high watermark: a lock and a list of wakers, which tokio's `Notify` is.
     // Compressors read and write memory through the traits that files have.
-    let excepted = ["engine/src/high_watermarks.rs", "engine/src/records/"];
+    let excepted = ["crates/engine/src/high_watermarks.rs", "crates/protocol/src/kafka/records/"];
     let is_test = source.path.contains("/tests/") || source.path.ends_with("/tests.rs");
     if is_test || excepted.iter().any(|d| source.path.starts_with(d)) {
         return false;
@@ -122,13 +122,13 @@ fn one_file_reads_what_the_system_says_of_the_process() {
     let sources = sources();
     let readers = sources.iter().filter(|s| s.path.starts_with("src/") && s.has_extension(&["rs"]));
     let readers = readers.filter(|s| s.program().contains("\"/proc/")).map(|s| s.path.as_str());
-    assert_eq!(readers.collect::<Vec<_>>(), ["src/os/process.rs"]);
+    assert_eq!(readers.collect::<Vec<_>>(), ["crates/sys/src/process.rs"]);
 }
 
 #[test]
 fn every_limit_is_used() {
     let sources = sources();
-    let Some(limits) = sources.iter().find(|s| s.path == "src/limits.rs") else { return };
+    let Some(limits) = sources.iter().find(|s| s.path == "crates/config/src/limits.rs") else { return };
     let names = limits.text.lines().filter_map(|l| l.strip_prefix("pub const ")?.split(':').next());
     let mut count = 0;
     let mut found = Vec::new();

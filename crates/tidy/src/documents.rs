@@ -1,6 +1,6 @@
 //! What the documents promise: every invariant has its tests.
 
-use super::{Source, nothing_found, sources};
+use crate::{Source, nothing_found, sources};
 use std::collections::BTreeSet;
 
 /// The names of all tests: functions under `#[test]` or one of its kind, and those that a macro's list makes.
@@ -11,7 +11,7 @@ fn tests(sources: &[Source]) -> BTreeSet<&str> {
         for line in source.text.lines().map(str::trim) {
             let function = line.trim_start_matches("async ").strip_prefix("fn ");
             if let Some(name) = function.filter(|_| is_test) {
-                names.insert(super::architecture::first_name(name));
+                names.insert(crate::architecture::first_name(name));
             }
             // A test's attributes and comments stand between it and its function.
             is_test = line.starts_with("#[test") || is_test && line.starts_with(['#', '/']);
@@ -79,7 +79,7 @@ fn invariants_that_the_code_refers_to_are_there() {
     let mut found = Vec::new();
     for source in sources.iter().filter(|s| s.has_extension(&["rs"]) && s.path.starts_with("src/")) {
         for reference in source.text.split("(invariant ").skip(1) {
-            let number = super::architecture::first_name(reference);
+            let number = crate::architecture::first_name(reference);
             if !number.parse().is_ok_and(|number: usize| (1..=count).contains(&number)) {
                 found.push(format!("{}: invariant {number}", source.path));
             }

@@ -1,6 +1,6 @@
 //! What the repository's texts look like.
 
-use super::{Source, nothing_found, sources};
+use crate::{Source, nothing_found, sources};
 
 const COLUMNS_MAX: usize = 110;
 const LINES_MAX: usize = 800;
@@ -94,7 +94,7 @@ fn links_between_documents_lead_somewhere() {
         for link in source.text.split("](").skip(1) {
             let target = link.split([')', '#', ' ']).next().expect("a split has a first part");
             let outside = target.is_empty() || target.contains("://");
-            if !outside && !super::root().join(directory).join(target).exists() {
+            if !outside && !crate::root().join(directory).join(target).exists() {
                 found.push(format!("{}: {target}", source.path));
             }
         }

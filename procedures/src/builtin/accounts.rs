@@ -7,14 +7,14 @@ use super::{
 };
 use crate::{
     abort::Abort,
-    own_call::{message, own_call},
     procedure::Procedure,
+    system_call::{message, system_call},
     transaction::Tx,
 };
 use std::ops::Bound::Unbounded;
-use tollgate_schema::{store::Store, typed::Access};
+use tollgate_storage::{Store, typed::Access};
 
-own_call! {
+system_call! {
     /// Changes entries, and records that in the same transaction. False: they are of another version by now,
     /// and nothing is done.
     AccountsChange("@AccountsChange") -> bool {

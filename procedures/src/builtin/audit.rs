@@ -4,13 +4,13 @@
 use super::tables::{Tables, TollgateAudit, TollgateAuditRef};
 use crate::{
     abort::Abort,
-    own_call::{message, own_call},
     procedure::Procedure,
+    system_call::{message, system_call},
     transaction::Tx,
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use tollgate_schema::typed::Access;
+use tollgate_storage::typed::Access;
 
 /// Exports name it so.
 pub const STREAM: &str = "TOLLGATE_AUDIT";
@@ -21,13 +21,13 @@ pub const PAGE_ROWS_MAX: u64 = 1000;
 /// A longer text is cut.
 pub const TEXT_BYTES_MAX: usize = 1024;
 
-own_call! {
+system_call! {
     AuditAppend("@AuditAppend") -> () {
         events: Vec<AuditEvent>,
     }
 }
 
-own_call! {
+system_call! {
     /// Rows from a serial number on, or else the last ones.
     AuditRead("@AuditRead") -> Vec<AuditRow> {
         from: Option<u64>,

@@ -7,13 +7,13 @@ use super::{
 };
 use crate::{
     abort::Abort,
-    own_call::{message, own_call},
     procedure::Procedure,
+    system_call::{message, system_call},
     transaction::Tx,
 };
-use tollgate_schema::store::Store;
+use tollgate_storage::Store;
 
-own_call! {
+system_call! {
     /// Keeps a position: the rows before it have arrived.
     ExportKeep("@ExportKeep") -> () {
         export: String,
@@ -22,7 +22,7 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// The positions that are kept in a partition.
     ExportList("@Exports") -> Vec<ExportPosition> {}
 }
@@ -35,7 +35,7 @@ message! {
     }
 }
 
-own_call! {
+system_call! {
     /// Asks for the rows of an export's next file, and answers the claim that is in force then. A claim stays
     /// until a position behind it is kept.
     ExportClaim("@ExportClaim") -> FileClaim {

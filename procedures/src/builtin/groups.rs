@@ -8,13 +8,13 @@
 use super::tables::{Tables, TollgateGroups, TollgateOffsets, TollgateOffsetsRef};
 use crate::{
     abort::Abort,
-    own_call::{message, own_call},
     procedure::Procedure,
+    system_call::{message, system_call},
     transaction::Tx,
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, ops::Bound};
-use tollgate_schema::{store::key, typed::Access};
+use tollgate_storage::{key, typed::Access};
 
 /// No topic has this name.
 const NO_TOPIC: &str = "";
@@ -24,7 +24,7 @@ const NO_PART: i32 = -1;
 /// a whole.
 const OFFSETS_AT_ONCE: usize = 1_000;
 
-own_call! {
+system_call! {
     /// Keeps what a group has read of a topic's partition.
     GroupCommit("@GroupCommit" by group) -> () {
         group: String,
@@ -42,14 +42,14 @@ message! {
     }
 }
 
-own_call! {
+system_call! {
     /// All that a group has read.
     GroupOffsets("@GroupOffsets" by group) -> Vec<CommittedOffset> {
         group: String,
     }
 }
 
-own_call! {
+system_call! {
     /// Keeps what a group is made of, and since when nobody is in it; without a state, forgets it.
     GroupKeep("@GroupKeep" by group) -> () {
         group: String,
@@ -58,14 +58,14 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// Forgets a group and what it has read.
     GroupForget("@GroupForget" by group) -> () {
         group: String,
     }
 }
 
-own_call! {
+system_call! {
     /// Forgets what a group has read of a topic's partition.
     GroupForgetOffset("@GroupForgetOffset" by group) -> () {
         group: String,
@@ -74,7 +74,7 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// The groups of a partition.
     GroupList("@Groups") -> Vec<KeptGroup> {}
 }
@@ -89,7 +89,7 @@ message! {
     }
 }
 
-own_call! {
+system_call! {
     /// What the groups of a partition have read: so many offsets at most.
     GroupsOffsets("@GroupsOffsets") -> SomeOffsets {
         limit: u64,
@@ -113,7 +113,7 @@ message! {
     }
 }
 
-own_call! {
+system_call! {
     /// Forgets what was read longer ago than `kept_us` by groups that nobody is in since then, and those
     /// groups of which nothing is left; one that has read nothing stays for `unread_kept_us`. Looks at some
     /// groups behind `after`.
@@ -124,7 +124,7 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// Forgets what was read of a topic, by some groups behind `after`.
     GroupsForgetTopic("@GroupsForgetTopic") -> ForgottenGroups {
         after: String,
@@ -345,7 +345,7 @@ mod tests {
     use super::{super::FIRST_TABLES, *};
     use crate::builtin;
     use std::sync::Arc;
-    use tollgate_schema::store::Store;
+    use tollgate_storage::Store;
 
     const DAY_US: i64 = 86_400_000_000;
     const HOUR_US: i64 = 3_600_000_000;

@@ -5,23 +5,24 @@
 
 use super::{
     has_tables,
-    producers::{self, Admission, ProducerBatch, NO_OFFSET},
+    producers::{self, Admission, NO_OFFSET, ProducerBatch},
     tables::{Tables, TollgateBatches, TollgateBatchesRef, TollgateLogs, TollgateLogsRef},
 };
 use crate::{
     abort::Abort,
-    own_call::{message, own_call},
     procedure::Procedure,
+    system_call::{message, system_call},
     transaction::Tx,
 };
 use bytes::{Bytes, BytesMut};
 use std::ops::Bound;
 use tollgate_schema::{
-    dynamic,
-    store::{Store, key},
-    typed::{Access, stored},
     types::{Type, VALUE_BYTES_MAX},
     value::Value,
+};
+use tollgate_storage::{
+    Store, dynamic, key,
+    typed::{Access, stored},
 };
 
 /// A batch, and a log's entry: no longer than this.
@@ -29,7 +30,7 @@ pub const BATCH_BYTES_MAX: usize = VALUE_BYTES_MAX as usize;
 /// Batches that one [`LogRead`] answers with, and that one [`LogTrim`] or [`LogDrop`] deletes.
 pub const BATCHES_AT_ONCE_MAX: usize = 500;
 
-own_call! {
+system_call! {
     /// Appends a batch, unless its producer sent it before.
     LogAppend("@LogAppend") -> Appended {
         topic: i64,
@@ -56,7 +57,7 @@ message! {
     }
 }
 
-own_call! {
+system_call! {
     /// Reads batches from the one that holds an offset on, up to so many bytes, but one at least.
     LogRead("@LogRead") -> LogPage {
         topic: i64,
@@ -66,7 +67,7 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// Reads the first batch that has a record of that time or a later one.
     LogFind("@LogFind") -> LogPage {
         topic: i64,
@@ -98,7 +99,7 @@ message! {
     }
 }
 
-own_call! {
+system_call! {
     /// Lets go of records before an offset, and of whole batches that are older than a time or beyond so many
     /// bytes, the oldest first; the last batch is not too much by itself. Answers what is left; when there is
     /// more to delete than is done in one go, the next call goes on.
@@ -111,7 +112,7 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// Puts a batch in place of the one that ends there; without bytes, deletes it. Answers whether there was
     /// one.
     LogReplace("@LogReplace") -> bool {
@@ -122,14 +123,14 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// Deletes a topic's logs of a partition. Answers whether there was anything: there may be more.
     LogDrop("@LogDrop") -> bool {
         topic: i64,
     }
 }
 
-own_call! {
+system_call! {
     /// The logs of a partition.
     LogSizes("@LogSizes") -> Vec<LogSize> {}
 }
@@ -235,7 +236,7 @@ pub fn keep_none(tx: &mut Tx<'_>, (topic, part): (i64, i32)) -> Result<(), Abort
 
 /// The same for all logs of a topic in a partition. That is quick however long they are, for their batches
 /// are only out of reach, until [`LogTrim`] deletes them.
-pub(crate) fn empty(store: &mut Store, topic: i64, now_us: i64) -> Result<(), Abort> {
+pub fn empty(store: &mut Store, topic: i64, now_us: i64) -> Result<(), Abort> {
     let mut rows = Vec::new();
     for row in store.scan(TollgateLogs::ID) {
         let log = TollgateLogsRef::from(stored(row));

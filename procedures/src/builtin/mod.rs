@@ -7,7 +7,7 @@
 //! - [`registry`]: schemas of message formats; [`task_times`]: when tasks are due;
 //! - [`accounts`]: who may log in; [`audit`]: what they did.
 //!
-//! Each is declared once for both sides ([`own_call`](crate::own_call)). They run like any other procedure,
+//! Each is declared once for both sides ([`system_call`](crate::system_call)). They run like any other procedure,
 //! so that their reply waits until what they saw or wrote is committed.
 //! Never knows: protocols.
 
@@ -26,7 +26,7 @@ pub mod topics;
 use crate::procedure::Procedure;
 
 pub use system_tables::{FIRST_TABLES, SESSIONS, catalog, has_tables};
-pub(crate) use system_tables::{numbers_in, tables};
+pub use system_tables::{numbers_in, tables};
 
 /// Every procedure that is declared in the modules above.
 pub fn procedures() -> Vec<Procedure> {

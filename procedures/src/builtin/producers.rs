@@ -6,8 +6,8 @@
 //! a newer epoch begins at 0, an older one is refused; of a producer that is not known any sequence is taken.
 
 use super::tables::{Tables, TollgateProducers};
-use crate::{own_call::message, transaction::Tx};
-use tollgate_schema::store::WriteError;
+use crate::{system_call::message, transaction::Tx};
+use tollgate_storage::WriteError;
 
 /// A batch that a producer numbered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +127,7 @@ mod tests {
     use crate::builtin;
     use rand::{Rng, SeedableRng, rngs::SmallRng};
     use std::{collections::BTreeMap, sync::Arc};
-    use tollgate_schema::store::Store;
+    use tollgate_storage::Store;
 
     /// All that a producer ever sent, as a plain list.
     #[derive(Default)]

@@ -3,18 +3,19 @@
 use super::tables::{Tables, TollgateSchemas, TollgateSchemasRef};
 use crate::{
     abort::Abort,
-    own_call::{message, own_call},
     procedure::Procedure,
+    system_call::{message, system_call},
     transaction::Tx,
 };
 use bytes::Bytes;
 use std::ops::Bound;
-use tollgate_schema::{store::key, typed::Access, types::Type};
+use tollgate_schema::types::Type;
+use tollgate_storage::{key, typed::Access};
 
 /// A page ends with the change that reaches this.
 const PAGE_BYTES: usize = 4 << 20;
 
-own_call! {
+system_call! {
     /// Keeps a change; a number that is taken is refused.
     SchemaKeep("@SchemaKeep") -> () {
         number: i64,
@@ -22,7 +23,7 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// The changes from a number on, in order, as many as fit a page; none if that was the last.
     SchemaChanges("@SchemaChanges") -> Vec<KeptChange> {
         from: i64,

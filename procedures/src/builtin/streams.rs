@@ -8,10 +8,10 @@
 
 use crate::{
     abort::Abort,
-    own_call::{message, own_call},
     parameter::{FromParameter, Parameter, ParameterError},
     procedure::{Code, Kind, Procedure},
     results::Results,
+    system_call::{message, system_call},
     transaction::Tx,
 };
 use tollgate_schema::{
@@ -22,17 +22,16 @@ use tollgate_schema::{
     },
     record::column_value,
     row::RowRef,
-    store::Store,
-    typed::Access,
     types::{Type, VARCHAR_DEFAULT},
 };
+use tollgate_storage::{Store, typed::Access};
 
 /// Rows that one `@StreamRead` answers with.
 pub const STREAM_READ_ROWS_MAX: usize = 10_000;
 /// It stops after the row that reaches this many bytes.
 pub const STREAM_READ_BYTES_MAX: usize = 4 << 20;
 
-own_call! {
+system_call! {
     /// The first row of a stream that has that time or a later one.
     StreamTime("@StreamTime") -> Option<FoundRow> {
         stream: TableId,
@@ -252,7 +251,8 @@ fn put_bounds(row: &mut RowWriter<'_>, first: u64, next: u64) {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use tollgate_schema::{ddl, dynamic, value::Value};
+    use tollgate_schema::{ddl, value::Value};
+    use tollgate_storage::dynamic;
 
     const STREAMS: &str =
         "CREATE STREAM s (id INTEGER NOT NULL, note VARCHAR(9)); CREATE TABLE t (a INTEGER);";

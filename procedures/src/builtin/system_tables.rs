@@ -4,12 +4,12 @@ use std::sync::LazyLock;
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     ddl,
-    store::Store,
 };
+use tollgate_storage::Store;
 
 tollgate_schema_macros::schema! {
     /// `schema/builtin.sql`, typed.
-    pub(crate) mod tables = "../schema/builtin.sql";
+    pub mod tables = "../schema/builtin.sql";
 }
 
 /// The first tables of [`tables`] have these numbers in every store, for they were there before any other. So
@@ -32,7 +32,7 @@ pub fn catalog() -> Catalog {
 }
 
 /// The number that a catalogue has for each of [`tables`]; `TableId::MAX` for one that it lacks.
-pub(crate) fn numbers_in(data: &Catalog) -> Vec<TableId> {
+pub fn numbers_in(data: &Catalog) -> Vec<TableId> {
     static OWN: LazyLock<Catalog> = LazyLock::new(catalog);
     OWN.tables.iter().map(|table| data.find(&table.name).unwrap_or(TableId::MAX)).collect()
 }

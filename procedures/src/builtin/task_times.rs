@@ -2,16 +2,16 @@
 //! scheduled policies, so that a restart or another leader goes on with it.
 
 use super::tables::{Tables, TollgateRuns};
-use crate::{abort::Abort, own_call::own_call, procedure::Procedure, transaction::Tx};
+use crate::{abort::Abort, procedure::Procedure, system_call::system_call, transaction::Tx};
 
-own_call! {
+system_call! {
     /// Answers the time that is kept; of a task without one it keeps the present time first.
     TaskTimeBegin("@TaskTimeBegin") -> i64 {
         task: String,
     }
 }
 
-own_call! {
+system_call! {
     /// Keeps another time, or none.
     TaskTimeKeep("@TaskTimeKeep") -> () {
         task: String,

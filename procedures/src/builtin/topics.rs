@@ -4,15 +4,15 @@
 use super::tables::{Tables, TollgateCounters, TollgateTopics};
 use crate::{
     abort::Abort,
-    own_call::{message, own_call},
     procedure::Procedure,
+    system_call::{message, system_call},
     transaction::Tx,
 };
 
 /// Topics that may be made.
 pub(super) const TOPICS_MAX: u64 = 10_000;
 
-own_call! {
+system_call! {
     /// Makes a topic, unless there is one of that name.
     TopicMake("@TopicMake") -> () {
         name: String,
@@ -23,7 +23,7 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// Changes a topic, if it is there.
     TopicChange("@TopicChange") -> () {
         name: String,
@@ -32,7 +32,7 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// Removes a topic, if it is there. With `remains`, a row of that name stays, with the topic's own name
     /// as its settings, until all that belonged to the topic is gone, too.
     TopicRemove("@TopicRemove") -> () {
@@ -41,7 +41,7 @@ own_call! {
     }
 }
 
-own_call! {
+system_call! {
     /// The topics that were made.
     TopicList("@Topics") -> Vec<KeptTopic> {}
 }
@@ -55,7 +55,7 @@ message! {
     }
 }
 
-own_call! {
+system_call! {
     /// Gives out `count` numbers of that name, each once: the first of them.
     NumbersTake("@NumbersTake") -> i64 {
         name: String,

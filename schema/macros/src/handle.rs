@@ -2,7 +2,7 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use tollgate_schema::catalog::{TableOrganization, TableKind};
+use tollgate_schema::catalog::{TableKind, TableOrganization};
 
 use crate::{column::Column, row::Table};
 
@@ -182,7 +182,7 @@ impl Table<'_> {
         let prefetch = Method {
             doc: "Asks for a group that is about to be counted, if the view's rows are stored.",
             signature: quote! {
-                prefetch(self, #parameters) -> ::core::option::Option<__schema::store::GroupAhead>
+                prefetch(self, #parameters) -> ::core::option::Option<__schema::store::GroupPrefetch>
             },
             body: quote! {
                 #encode

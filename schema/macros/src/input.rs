@@ -7,7 +7,7 @@ use syn::{
 
 /// `[crate = path;] [attributes] [visibility] mod name {= "file"; | { "text" }}`.
 pub(crate) struct Input {
-    /// Where the generated code finds `tollgate_schema`.
+    /// Where the generated code finds `tollgate_storage`.
     pub(crate) library: Path,
     pub(crate) attributes: Vec<Attribute>,
     pub(crate) visibility: Visibility,
@@ -37,7 +37,7 @@ impl Parse for Input {
             input.parse::<Token![;]>()?;
             library
         } else {
-            syn::parse_quote!(::tollgate_schema)
+            syn::parse_quote!(::tollgate_storage)
         };
         let attributes = input.call(Attribute::parse_outer)?;
         let visibility = input.parse()?;

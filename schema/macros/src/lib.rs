@@ -2,17 +2,17 @@
 //!
 //! - [`input`]: the macro's own syntax; [`names`]: names of SQL as names of Rust.
 //! - [`column`]: what a column is in Rust; [`row`]: a table's row types; [`handle`]: its handles.
-//! - [`module`]: all of it, put together; [`fault`]: DDL that is wrong, and where.
-//! - [`answer`]: structs as rows of a procedure's answer.
+//! - [`module`]: all of it, put together; [`diagnostic`]: DDL that is wrong, and where.
+//! - [`to_row`]: structs as rows of a procedure's answer.
 
-mod answer;
 mod column;
-mod fault;
+mod diagnostic;
 mod handle;
 mod input;
 mod module;
 mod names;
 mod row;
+mod to_row;
 
 use proc_macro::TokenStream;
 
@@ -26,7 +26,7 @@ use proc_macro::TokenStream;
 ///     }
 /// }
 /// use notes::{Notes, Tables};
-/// use tollgate_schema::{store::WriteError, typed::Access};
+/// use tollgate_storage::{WriteError, typed::Access};
 ///
 /// fn shorten(tx: &mut impl Access, id: i32) -> Result<(), WriteError> {
 ///     tx.notes().upsert(Notes { id: id + 1, note: Some("the next") })?;
@@ -47,14 +47,14 @@ use proc_macro::TokenStream;
 ///   or empty where there are none; `DEFAULT NOW` becomes the transaction's time when the row is written);
 ///   `CardsMut`, a row being updated; `CardsRows` and `CardsTable`, the
 ///   handles; `Cards::ID`, its place in the schema;
-/// - `Tables`, implemented for every [`tollgate_schema::typed::Access`]: `tx.cards()` is the handle that
+/// - `Tables`, implemented for every [`tollgate_storage::typed::Access`]: `tx.cards()` is the handle that
 ///   writes and reads, `tx.read().cards()` one that only reads and so lets rows of several tables be held at
 ///   once;
 /// - `ReadTables`, which reads from any store.
 ///
 /// A nullable column is an `Option`. VARCHAR is `&str`, VARBINARY `&[u8]`, TIMESTAMP an `i64` of
-/// microseconds. A line `crate = path;` before the module says where `tollgate_schema` is found, if not at
-/// `::tollgate_schema`; the path begins with `::` or `crate`.
+/// microseconds. A line `crate = path;` before the module says where `tollgate_storage` is found, if not at
+/// `::tollgate_storage`; the path begins with `::` or `crate`.
 ///
 /// DDL that is wrong is a compile error with its line and column. What the DDL says and a server does not do,
 /// a `LOAD CLASSES` say, is no matter of the compiler: `Registry::schema` reads `DDL` again, and the server's
@@ -74,7 +74,7 @@ pub fn schema(input: TokenStream) -> TokenStream {
 /// without the server says `extern crate tollgate_procedures as tollgate;`.
 #[proc_macro_derive(ToRow)]
 pub fn to_row(input: TokenStream) -> TokenStream {
-    match answer::expand(input.into()) {
+    match to_row::expand(input.into()) {
         Ok(implementation) => implementation.into(),
         Err(error) => error.into_compile_error().into(),
     }

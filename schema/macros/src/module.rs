@@ -1,19 +1,17 @@
 //! The generated module: reads the DDL and puts everything together.
 
-use std::path::PathBuf;
-
-use proc_macro2::TokenStream;
-use quote::quote;
-use tollgate_schema::{
-    catalog::{Catalog, TableId},
-    ddl::{self, DdlError},
-};
-
 use crate::{
-    fault,
+    diagnostic,
     input::{Input, Source},
     names,
     row::Table,
+};
+use proc_macro2::TokenStream;
+use quote::quote;
+use std::path::PathBuf;
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    ddl::{self, DdlError},
 };
 
 /// The macro's output for its input.
@@ -33,7 +31,7 @@ pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
             (text, constant)
         }
     };
-    let wrong = |fault: DdlError| fault::error(&input.source, &text, &fault);
+    let wrong = |fault: DdlError| diagnostic::error(&input.source, &text, &fault);
     let catalog = ddl::parse(&text).map_err(wrong)?;
     let tables = tables(&catalog);
     names::check(&tables, &text).map_err(wrong)?;

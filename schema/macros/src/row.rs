@@ -3,7 +3,7 @@
 use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote};
 use tollgate_schema::{
-    catalog::{TableOrganization, TableDef, TableKind},
+    catalog::{TableDef, TableKind, TableOrganization},
     row::Slot,
 };
 

@@ -2,8 +2,8 @@
 //! compiles, and a row of defaults can be written wherever the DDL allows it.
 
 use std::sync::Arc;
-
-use tollgate_schema::{catalog::TableId, ddl, store::Store, typed::Access, value::Decimal};
+use tollgate_schema::{catalog::TableId, ddl, value::Decimal};
+use tollgate_storage::{Store, typed::Access};
 
 tollgate_schema_macros::schema! {
     mod every {

@@ -1,15 +1,15 @@
 //! DDL in the source, every type of column, and keys that are not integers.
 
 use std::sync::Arc;
-
-use tollgate_schema::{catalog::TableId, ddl, store::Store, typed::Access, value::Decimal};
+use tollgate_schema::{catalog::TableId, ddl, value::Decimal};
+use tollgate_storage::{Store, typed::Access};
 
 mod library {
-    pub(crate) use tollgate_schema as schema;
+    pub(crate) use tollgate_storage as storage;
 }
 
 tollgate_schema_macros::schema! {
-    crate = crate::inline::library::schema;
+    crate = crate::inline::library::storage;
     /// One of each.
     mod mine {
         r#"

@@ -1,13 +1,8 @@
 //! The metro's schema as typed rows: what a procedure does with them.
 
 use std::sync::Arc;
-
-use tollgate_schema::{
-    catalog::TableId,
-    ddl,
-    store::{Store, WriteError},
-    typed::Access,
-};
+use tollgate_schema::{catalog::TableId, ddl};
+use tollgate_storage::{Store, WriteError, typed::Access};
 
 tollgate_schema_macros::schema! {
     pub mod metro = "../metro.sql";

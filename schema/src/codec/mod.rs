@@ -3,9 +3,8 @@
 //! are stored.
 //!
 //! In reading order: [`code`], the type codes; [`cursor`], bounded reading; [`value`], one value; [`params`],
-//! what a call carries; [`table`], what a call answers; [`answer`], values of Rust as rows of such a table.
+//! what a call carries; [`table`], what a call answers; [`to_row`], values of Rust as rows of such a table.
 
-mod answer;
 pub mod code;
 mod cursor;
 pub mod frame;
@@ -13,10 +12,11 @@ pub mod params;
 pub mod response;
 pub mod status;
 pub mod table;
+mod to_row;
 pub mod value;
 
-pub use answer::{ToCell, ToRow};
 pub use cursor::{CodecError, Cursor};
 pub use params::{ArrayReader, ParamError, ParamReader, ParamWriter};
 pub use table::{RowReader, RowWriter, TableHeader, TableReader, TableWriter};
+pub use to_row::{ToCell, ToRow};
 pub use value::RawParam;

@@ -13,12 +13,12 @@
 
 mod check;
 mod compare;
-mod declare;
+pub mod declare;
 mod error;
 mod keys;
-mod migration;
+pub mod migration;
 mod read;
-mod render;
+pub mod render;
 mod script;
 mod statement;
 #[cfg(test)]

@@ -51,7 +51,7 @@ impl Semantics {
         }
     }
 
-    pub(crate) fn cast(self, value: &Value, to: Type) -> Result<Value, ExpressionError> {
+    pub fn cast(self, value: &Value, to: Type) -> Result<Value, ExpressionError> {
         let result = match (self, value) {
             (Semantics::Legacy, Value::Varchar(_)) => convert(value, to),
             _ => scalar::cast(value, to),
@@ -88,7 +88,7 @@ impl Expression {
 
 impl Condition {
     /// `None` when it is unknown.
-    pub(crate) fn holds(&self, row: &RowContext<'_>) -> Result<Option<bool>, ExpressionError> {
+    pub fn holds(&self, row: &RowContext<'_>) -> Result<Option<bool>, ExpressionError> {
         Ok(match self {
             Condition::Compare { op, left, right } => {
                 let (left, right) = (left.value(row)?, right.value(row)?);

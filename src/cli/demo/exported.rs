@@ -1,11 +1,9 @@
 //! How far the demo's export to another cluster is.
 
-use crate::{
-    cli::output::grouped,
-    config::export::ExportConfig,
-    export::facts::{ExportState, PartitionExportStatus},
-};
+use crate::cli::output::grouped;
 use serde_json::{Value as Json, json};
+use tollgate_config::export::ExportConfig;
+use tollgate_services::export::stats::{ExportState, PartitionExportStatus};
 
 /// Rows waiting for a cluster that is away, at most: the demo need not fill the memory.
 const BACKLOG_ROWS_MAX: u64 = 1_000_000;

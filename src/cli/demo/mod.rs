@@ -4,14 +4,14 @@
 
 mod cluster;
 mod exported;
-mod facts;
-mod node_facts;
+mod node_stats;
 mod payments;
 mod ports;
 mod replay;
 mod report;
 mod simulate;
 mod simulators;
+mod stats;
 mod topic_reader;
 mod view;
 mod workload;
@@ -21,33 +21,30 @@ use super::{
     output::{grouped, print_json, print_line},
     serve::start_logging,
 };
-use crate::{
-    config::{Config, Listen},
-    os::{
-        clock,
-        stop::{self, StopSignal},
-    },
-    server::Node,
-    tools::simulate::{
-        cards::CARDS,
-        drive::{self, DriverContext, Rate, riders::COPIED_CARD},
-    },
-};
+use crate::server::Node;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use facts::DemoStats;
-use node_facts::NodeStats;
+use node_stats::NodeStats;
 use ports::Ports;
 use serde_json::{Value as Json, json};
 use simulate::create_cards;
 use simulators::Simulators;
+use stats::DemoStats;
 use std::{
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
     time::Duration,
 };
-use tollgate_procedures::transit;
+use tollgate_config::{Config, Listen};
+use tollgate_loadgen::simulate::{
+    cards::CARDS,
+    drive::{self, DriverContext, Rate, riders::COPIED_CARD},
+};
+use tollgate_sys::{
+    clock,
+    stop::{self, StopSignal},
+};
 use topic_reader::TopicReader;
 use view::View;
 use workload::Seconds;
@@ -134,7 +131,7 @@ impl Demo {
         }
         drive::kafka::credentials()?;
         if let Some(OtherDemo::Payments(payments)) = self.other {
-            return payments.run(transit::registry());
+            return payments.run(tollgate_metro::registry());
         }
         // The table shows that an export waits.
         start_logging("warn,tollgate::export::facts=error")?;
@@ -142,7 +139,7 @@ impl Demo {
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
         replaced.iter().for_each(|line| eprintln!("{line}"));
-        let node = Node::start(self.config(listen), Arc::new(transit::registry()))?;
+        let node = Node::start(self.config(listen), Arc::new(tollgate_metro::registry()))?;
         announce(&node, &self.data_dir, is_new);
         let outcome = self.simulate(&node, &stop);
         // Whatever happened, what was acknowledged is kept in order.

@@ -1,13 +1,13 @@
 //! Where the demo listens: at the product's own ports, or at free ones where these are taken. A port that the
 //! user names is not replaced.
 
-use crate::config::Listen;
 use anyhow::{Result, ensure};
 use clap::Args;
 use std::{
     io,
     net::{SocketAddr, TcpListener},
 };
+use tollgate_config::Listen;
 
 /// Ports on the loopback address.
 #[derive(Args, Default)]

@@ -1,11 +1,9 @@
 //! What a run came to: for people, and as one line of JSON.
 
 use crate::cli::output::{Grid, grouped};
-use crate::tools::{
-    client::latency::LatencySummary,
-    simulate::tally::{CallTally, Failures, Outcome, TapTally},
-};
 use serde_json::{Map, Value as Json, json};
+use tollgate_client::latency::LatencySummary;
+use tollgate_loadgen::simulate::tally::{CallTally, Failures, Outcome, TapTally};
 
 /// The numbers of a run with decisions.
 pub(super) struct Report<'a> {

@@ -4,18 +4,9 @@ use super::{
     report::{Report, failures_text, latency_text},
     workload::{self, Seconds},
 };
-use crate::{
-    cli::{
-        options::{self, Server},
-        output::{grouped, print_json, print_line},
-    },
-    os::{clock, stop::StopSignal},
-    tools::simulate::{
-        cards::{CARDS, RECHARGE_EVERY_MS},
-        drive::{self, DriverContext, Rate, riders::RideTallies},
-        riders::Riders,
-        tally::CallTally,
-    },
+use crate::cli::{
+    options::{self, Server},
+    output::{grouped, print_json, print_line},
 };
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
@@ -24,6 +15,13 @@ use parking_lot::Mutex;
 use rand::{SeedableRng, rngs::SmallRng};
 use serde_json::{Value as Json, json};
 use std::{process::ExitCode, sync::Arc, time::Instant};
+use tollgate_loadgen::simulate::{
+    cards::{CARDS, RECHARGE_EVERY_MS},
+    drive::{self, DriverContext, Rate, riders::RideTallies},
+    riders::Riders,
+    tally::CallTally,
+};
+use tollgate_sys::{clock, stop::StopSignal};
 
 /// Drive the metro's simulators against a server
 #[derive(Args)]
@@ -152,7 +150,12 @@ impl Command {
 
 impl Common {
     fn drive(&self, stop: Arc<StopSignal>) -> DriverContext {
-        DriverContext { server: self.server.server.clone(), stop, end: self.seconds.end(), window: self.window }
+        DriverContext {
+            server: self.server.server.clone(),
+            stop,
+            end: self.seconds.end(),
+            window: self.window,
+        }
     }
 
     fn random(&self) -> SmallRng {

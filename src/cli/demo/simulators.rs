@@ -1,18 +1,16 @@
 //! The threads of the simulators.
 
-use crate::{
-    os::clock,
-    tools::simulate::{
-        cards::RECHARGE_EVERY_MS,
-        drive::{self, DriverContext, Rate, riders::RideTallies},
-        riders::Riders,
-        tally::CallTally,
-    },
-};
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use rand::{SeedableRng, rngs::SmallRng};
 use std::{sync::Arc, thread::JoinHandle};
+use tollgate_loadgen::simulate::{
+    cards::RECHARGE_EVERY_MS,
+    drive::{self, DriverContext, Rate, riders::RideTallies},
+    riders::Riders,
+    tally::CallTally,
+};
+use tollgate_sys::clock;
 
 /// What all simulators' calls came to.
 #[derive(Clone, Default)]

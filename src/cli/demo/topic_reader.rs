@@ -1,9 +1,5 @@
 //! A consumer group that reads a topic over the Kafka port while a demo runs. Never knows: the tables.
 
-use crate::{
-    os::{clock, stop::StopSignal},
-    tools::simulate::drive::kafka,
-};
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use rdkafka::{
@@ -13,6 +9,8 @@ use rdkafka::{
     error::KafkaError,
 };
 use std::{sync::Arc, thread::JoinHandle, time::Duration};
+use tollgate_loadgen::simulate::drive::kafka;
+use tollgate_sys::{clock, stop::StopSignal};
 
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);

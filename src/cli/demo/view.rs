@@ -1,19 +1,15 @@
 //! The live table: drawn in place on a terminal, a line a second elsewhere. To stderr.
 
-use super::{facts::DemoStats, simulators::Tallies, topic_reader::TopicRead};
-use crate::{
-    cli::{
-        demo::report::Report,
-        output::{Grid, bytes_text, grouped, shown},
-    },
-    os::clock,
-    tools::{
-        client::latency::LatencySummary,
-        simulate::tally::{CallTally, Outcome, TapTally},
-    },
+use super::{simulators::Tallies, stats::DemoStats, topic_reader::TopicRead};
+use crate::cli::{
+    demo::report::Report,
+    output::{Grid, bytes_text, grouped, shown},
 };
 use indicatif::{ProgressBar, ProgressStyle};
 use std::time::Instant;
+use tollgate_client::latency::LatencySummary;
+use tollgate_loadgen::simulate::tally::{CallTally, Outcome, TapTally};
+use tollgate_sys::clock;
 
 /// The table of a running demo, and what it showed last.
 pub(super) struct View {
@@ -242,7 +238,7 @@ impl Frame<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::demo::{exported::Exported, node_facts::NodeStats};
+    use crate::cli::demo::{exported::Exported, node_stats::NodeStats};
     use expect_test::expect;
 
     #[test]

@@ -1,16 +1,12 @@
 //! Options and checks shared by the commands that generate load.
 
-use crate::{
-    cli::options::{positive, seconds},
-    os::clock,
-    tools::{
-        client::{Connection, ServerAddress, declared},
-        simulate::drive::Rate,
-    },
-};
+use crate::cli::options::{positive, seconds};
 use anyhow::{Result, ensure};
 use clap::Args;
 use std::time::{Duration, Instant};
+use tollgate_client::{Connection, ServerAddress, catalog};
+use tollgate_loadgen::simulate::drive::Rate;
+use tollgate_sys::clock;
 
 /// The duration of a run.
 #[derive(Args, Clone, Copy)]
@@ -37,7 +33,7 @@ pub(super) fn rate(text: &str) -> Result<Rate, String> {
 
 /// Checks that the server runs the metro example, so that user tables with the same names are not modified.
 pub(super) fn require_metro(server: &ServerAddress) -> Result<()> {
-    let procedures = declared::catalog(&mut Connection::open(server)?, "PROCEDURES")?;
+    let procedures = catalog::catalog(&mut Connection::open(server)?, "PROCEDURES")?;
     ensure!(
         procedures.rows.iter().any(|row| procedures.text(row, "PROCEDURE_NAME") == Some("ValidateEntry")),
         "this command requires the metro example, but the server has no procedure ValidateEntry; create a node \

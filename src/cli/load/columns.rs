@@ -1,13 +1,11 @@
 //! Which field of a line is which column, and a line's fields as the columns' values. Pure.
 
-use crate::{
-    cli::csv_reader,
-    tools::client::declared::{DeclaredField, DeclaredTable},
-};
+use crate::cli::csv_reader;
 use anyhow::{Result, bail, ensure};
 use csv::StringRecord;
+use tollgate_client::catalog::{DeclaredField, DeclaredTable};
 use tollgate_schema::{
-    nearest::did_you_mean,
+    suggest::did_you_mean,
     value::{Value, convert},
 };
 

@@ -12,14 +12,6 @@ use super::{
     output::{grouped, print_line, shown},
     source::Source,
 };
-use crate::{
-    os::{clock, stop::StopSignal},
-    tools::client::{
-        Connection, Pipeline, Reply,
-        answer::{LOST, reason_of},
-        declared::{self, DeclaredField, DeclaredTable},
-    },
-};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, FromArgMatches, ValueEnum};
 use columns::{ColumnMap, Header, SEPARATORS, separator_of};
@@ -35,7 +27,13 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tollgate_client::{
+    Connection, Pipeline, Reply,
+    catalog::{self, DeclaredField, DeclaredTable},
+    response::{LOST, reason_of},
+};
 use tollgate_schema::{codec::status::Status, value::Value};
+use tollgate_sys::{clock, stop::StopSignal};
 
 /// Load a CSV or Parquet file into a table
 #[derive(Args)]
@@ -136,10 +134,10 @@ impl Load {
     fn load(&self, stop: &StopSignal) -> Result<ExitCode> {
         let started = clock::now();
         let mut connection = Connection::open(&self.server.server)?;
-        let table = declared::table(&mut connection, &self.table)?;
+        let table = catalog::table(&mut connection, &self.table)?;
         let procedure = format!("{}.{}", table.name, if self.upsert { "upsert" } else { "insert" });
         // Views have neither, and without a primary key there is nothing to upsert by.
-        declared::procedure(&mut connection, &procedure)?;
+        catalog::procedure(&mut connection, &procedure)?;
         let (input, mut progress) = self.open(&table)?;
         let rejects = self.rejects.clone().unwrap_or_else(|| rejects::default_path(&self.file));
         let is_input =

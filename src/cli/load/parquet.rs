@@ -6,7 +6,6 @@ use super::{
     columns::{ColumnMap, Header},
     progress::Progress,
 };
-use crate::{format::columnar::ParquetReader, os::clock, tools::client::declared::DeclaredTable};
 use anyhow::{Context, Result};
 use std::{
     fs::File,
@@ -16,7 +15,10 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
 };
+use tollgate_client::catalog::DeclaredTable;
+use tollgate_formats::columnar::ParquetReader;
 use tollgate_schema::value::Value;
+use tollgate_sys::clock;
 
 /// What the lake puts behind a row's own columns begins so.
 const LAKE_PREFIX: &str = "tollgate_";

@@ -1,6 +1,6 @@
 //! How far a load is: a bar on a terminal, a line now and then elsewhere. To stderr.
 
-use crate::{cli::output::grouped, os::clock};
+use crate::cli::output::grouped;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{
     sync::{
@@ -9,6 +9,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
+use tollgate_sys::clock;
 
 /// How often a line is written where there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);

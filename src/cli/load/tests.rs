@@ -1,17 +1,15 @@
 //! Loading CSV files: what is sent, what is rejected and why.
 
 use super::*;
-use crate::{
-    tools::client::{ServerAddress, testing},
-    wire::volt::system::{
-        catalog,
-        facts::{ProcedureInfo, Routing},
-    },
-};
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     path::Path,
 };
+use tollgate_api_volt::system_tables::{
+    catalog,
+    info::{ProcedureInfo, Routing},
+};
+use tollgate_client::{ServerAddress, testing};
 use tollgate_schema::{
     codec::{
         ParamReader, RawParam,

@@ -1,11 +1,8 @@
 //! How the commands about rules and users ask a server, and what all of them take.
 
-use crate::{
-    cli::{
-        options::Http,
-        output::{Grid, print_json, print_line, shown},
-    },
-    tools::client::http,
+use crate::cli::{
+    options::Http,
+    output::{Grid, print_json, print_line, shown},
 };
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -16,6 +13,7 @@ use std::{
     process::ExitCode,
     str::FromStr,
 };
+use tollgate_client::http;
 
 #[derive(Args)]
 pub(in crate::cli) struct Api {

@@ -2,13 +2,9 @@
 
 use super::{
     api::{Api, Signature, cell, items, path, table},
-    figures, pull,
+    pull, reports,
 };
-use crate::{
-    cli::{moment, options},
-    os::clock,
-    packs,
-};
+use crate::cli::{options, time};
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
@@ -17,7 +13,9 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use tollgate_procedures::rules::model::iso;
+use tollgate_config::packs;
+use tollgate_rules::model::iso;
+use tollgate_sys::clock;
 
 #[derive(Subcommand)]
 pub(super) enum Change {
@@ -120,7 +118,7 @@ pub(super) struct Deploy {
 }
 
 fn moment(text: &str) -> Result<String, String> {
-    moment::parse(text, clock::wall_us()).map(iso)
+    time::parse(text, clock::wall_us()).map(iso)
 }
 
 impl Period {
@@ -155,11 +153,11 @@ impl Change {
             Change::Backtest { folder, period, reinstate } => {
                 let mut body = period.body();
                 body["reinstate"] = json!(reinstate);
-                folder.api.print(&folder.post(&["backtest"], body)?, figures::backtest)
+                folder.api.print(&folder.post(&["backtest"], body)?, reports::backtest)
             }
             Change::Verify { pack, period } => {
                 let result = pack.api.post(&pack.path("backtest"), &period.body())?;
-                pack.api.print(&result, figures::verification)?;
+                pack.api.print(&result, reports::verification)?;
                 Ok(super::code(items(&result["policies"]).iter().all(|policy| policy["differing"] == 0)))
             }
             Change::Shadow { folder, end: false, signature } => {
@@ -183,7 +181,7 @@ impl Change {
             Change::History(pack) => pack.api.print(&pack.api.get(&pack.path("history"))?, |answer| {
                 table(items(&answer["history"]), &["at", "kind", "ruleset", "author", "terms/command", "note"]) + &guards(answer)
             }),
-            Change::Report { pack, period } => pack.api.print(&pack.api.post(&pack.path("report"), &period.body())?, figures::report),
+            Change::Report { pack, period } => pack.api.print(&pack.api.post(&pack.path("report"), &period.body())?, reports::report),
         }
     }
 }

@@ -5,8 +5,8 @@ pub(super) mod api;
 mod casework;
 mod changes;
 mod csv_file;
-mod figures;
 mod pull;
+mod reports;
 mod uploads;
 
 use super::{
@@ -14,18 +14,15 @@ use super::{
     output::print_line,
     program::{Example, Program},
 };
-use crate::packs;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use tollgate_procedures::{
-    Registry,
-    registry::check_pack,
-    rules::{Diagnostic, cases, costs},
-};
+use tollgate_config::packs;
+use tollgate_registry::{Registry, pack_tests, registry::check_pack};
+use tollgate_rules::{Diagnostic, compile::costs};
 use tollgate_schema::catalog::PackDef;
 
 /// Check, test and deploy rules of your own: packs, which docs/RULES.md describes
@@ -135,7 +132,7 @@ fn test(registry: &Registry, folders: &[PathBuf]) -> Result<ExitCode> {
     }
     // Packs may share lists, so each is tested beside all.
     for pack in &packs {
-        outcomes.extend(cases::run(with_packs.as_ref().unwrap_or(registry), pack)?);
+        outcomes.extend(pack_tests::run(with_packs.as_ref().unwrap_or(registry), pack)?);
     }
     if let ([], [.., folder]) = (&outcomes[..], folders) {
         bail!("{} has no test case: assess.test.toml has those of assess.toml", folder.display());

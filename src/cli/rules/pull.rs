@@ -1,7 +1,7 @@
 //! `tollgate rules pull`, and the file in which a pack's folder records the versions it is based on.
 
 use super::api::{Api, cell, items, path};
-use crate::{cli::options, limits, packs};
+use crate::cli::options;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use serde::Deserialize;
@@ -12,7 +12,8 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use tollgate_procedures::rules::{self, model::Ruleset};
+use tollgate_config::{limits, packs};
+use tollgate_rules::model::Ruleset;
 use tollgate_schema::catalog::PackDef;
 
 const BASE_FILE: &str = ".tollgate-base";
@@ -46,7 +47,7 @@ fn recorded_bases(folder: &Path) -> Result<Vec<String>> {
 /// Returns the rulesets that a folder may be based on, in ascending priority. The first is its current
 /// content, which identifies an unmodified copy that has no record.
 pub(super) fn bases(folder: &Path) -> Result<Vec<String>> {
-    let current = packs::read(folder).ok().map(|pack| rules::ruleset(&pack).to_string());
+    let current = packs::read(folder).ok().map(|pack| tollgate_rules::ruleset(&pack).to_string());
     Ok(current.into_iter().chain(recorded_bases(folder)?).collect())
 }
 
@@ -83,14 +84,15 @@ struct Deployed {
 /// deploy chooses these names, so they must not reach other directories or other kinds of files.
 fn decode(files: BTreeMap<String, String>) -> Result<(Contents, Vec<String>)> {
     let pack = PackDef { name: String::new(), files: files.into_iter().collect() };
-    let (models, mut contents, mut skipped) = (rules::model_files(&pack), Contents::new(), Vec::new());
+    let (models, mut contents, mut skipped) =
+        (tollgate_rules::model_files(&pack), Contents::new(), Vec::new());
     for (name, text) in &pack.files {
         let is_plain =
             !name.starts_with('.') && !name.contains(['/', '\\']) && !name.contains(char::is_control);
         if is_plain && (models.contains(name) || packs::ENDINGS.iter().any(|ending| name.ends_with(ending))) {
             contents.insert(
                 name.clone(),
-                rules::file_bytes(name, text).map_err(|error| anyhow!("{name}: {error}"))?,
+                tollgate_cel::models::file_bytes(name, text).map_err(|error| anyhow!("{name}: {error}"))?,
             );
         } else {
             skipped.push(name.clone());

@@ -6,15 +6,13 @@ use super::{
     casework::Policy,
     csv_file::{Columns, in_pieces},
 };
-use crate::{
-    cli::{moment, options},
-    os::clock,
-};
+use crate::cli::{options, time};
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
-use tollgate_procedures::rules::model::iso;
+use tollgate_rules::model::iso;
+use tollgate_sys::clock;
 
 /// Unknown ids that are named on a terminal.
 const NAMED_MAX: usize = 10;
@@ -60,7 +58,7 @@ pub(super) struct List {
     #[arg(long, requires = "file", conflicts_with = "entries")]
     heading: Option<String>,
     /// How long they count, if not for good: 7d
-    #[arg(long = "for", value_name = "TIME", value_parser = moment::duration)]
+    #[arg(long = "for", value_name = "TIME", value_parser = time::duration)]
     lasts: Option<Duration>,
     /// Take them off
     #[arg(long, conflicts_with = "lasts")]

@@ -1,13 +1,13 @@
 //! SHOW and DESCRIBE, answered from the server's schema as DDL and from its list of procedures.
 
 use super::{super::output::print_line, session::Session};
-use crate::tools::client::{Connection, ResultTable, declared};
 use anyhow::{Context, Result, bail, ensure};
+use tollgate_client::{Connection, ResultTable, catalog};
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
     codec::code,
     ddl,
-    nearest::did_you_mean,
+    suggest::did_you_mean,
     value::Value,
 };
 
@@ -104,7 +104,7 @@ pub(super) fn describe(session: &mut Session, name: &str) -> Result<()> {
         let columns = result.columns.into_iter().map(|(name, of)| [name, code::name(of).to_string()]);
         (texts(["COLUMN", "TYPE"], columns), format!("view {name}"))
     } else if procedures.iter().any(|known| known.eq_ignore_ascii_case(name)) {
-        let parameters = session.connected(|connection| declared::procedure(connection, name))?.parameters;
+        let parameters = session.connected(|connection| catalog::procedure(connection, name))?.parameters;
         let rows =
             parameters.into_iter().map(|parameter| [parameter.name, parameter.declared_type.to_string()]);
         (texts(["PARAMETER", "TYPE"], rows), format!("procedure {name}"))

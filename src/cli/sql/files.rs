@@ -1,16 +1,14 @@
 //! A result as CSV or Parquet, in the forms that `tollgate load` reads back.
 
 use super::super::output::{OutputError, grouped, print_line, shown, value_text};
-use crate::{
-    format::columnar::{ColumnarFormat, ColumnarWriter, Field},
-    tools::client::ResultTable,
-};
 use anyhow::{Context, Result};
 use std::{
     fs::File,
     io::{self, BufWriter, IsTerminal, Write},
     path::Path,
 };
+use tollgate_client::ResultTable;
+use tollgate_formats::columnar::{ColumnarFormat, ColumnarWriter, Field};
 use tollgate_schema::{codec::code, value::Value};
 
 fn csv(table: &ResultTable) -> Result<Vec<u8>> {

@@ -10,21 +10,19 @@ use super::{
     },
     catalog, files,
 };
-use crate::{
-    os::{
-        clock,
-        stop::{Interrupts, StopSignal},
-    },
-    tools::client::{Connection, ResultTable},
-};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use std::{
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
 };
+use tollgate_client::{Connection, ResultTable};
 use tollgate_schema::{
     ddl::{self, Piece, PieceKind},
     value::Value,
+};
+use tollgate_sys::{
+    clock,
+    stop::{Interrupts, StopSignal},
 };
 
 const HELP: &str = "\

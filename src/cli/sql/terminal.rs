@@ -6,7 +6,6 @@ use super::{
     completion::{Names, is_word_part},
     session::Session,
 };
-use crate::os::stop::Interrupts;
 use anyhow::Result;
 use rustyline::{
     Behavior, CompletionType, Config, Context, Editor, Helper, completion::Completer, error::ReadlineError,
@@ -14,6 +13,7 @@ use rustyline::{
 };
 use std::{env, fs, io::Write, os::unix::fs::OpenOptionsExt, path::PathBuf};
 use tollgate_schema::ddl;
+use tollgate_sys::stop::Interrupts;
 
 /// The history keeps so many statements.
 const HISTORY_MAX: usize = 1000;

@@ -9,7 +9,7 @@ use std::{
     thread::JoinHandle,
     time::Duration,
 };
-use tollgate::tools::client::{Pipeline, Reply};
+use tollgate_client::{Pipeline, Reply};
 use tollgate_schema::value::Value;
 
 const WINDOW: u32 = 32;

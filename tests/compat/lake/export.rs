@@ -1,10 +1,12 @@
 //! Each row of a stream is in the lake once, whatever is killed; a table is there as whole pictures.
 
 use super::*;
-use crate::compat::tools::Service;
-use crate::support::{Server, cluster::Cluster, http, wait};
+use crate::{
+    compat::tools::Service,
+    support::{Server, cluster::Cluster, http, wait},
+};
 use std::fs;
-use tollgate::os::clock;
+use tollgate_sys::clock;
 
 /// The path of a picture of a moment after this call.
 fn next_picture(server: &Server, lake: &Path, table: &str) -> String {

@@ -14,8 +14,7 @@ fn pyarrow_reads_query_results() {
         let path = format!("/api/v1/sql?format={}", name.rsplit('.').next().unwrap());
         let body = json!({ "sql": text }).to_string();
         let (address, credentials) = (server.http.into(), &server.credentials);
-        let answer =
-            tollgate::tools::client::http::request(&address, credentials, "POST", &path, body.as_bytes());
+        let answer = tollgate_client::http::request(&address, credentials, "POST", &path, body.as_bytes());
         let answer = answer.unwrap();
         assert_eq!(answer.status, 200, "{}", String::from_utf8_lossy(&answer.body));
         std::fs::write(folder.path().join(name), answer.body).unwrap();

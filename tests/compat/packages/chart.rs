@@ -2,8 +2,10 @@
 //! does what the kubelet, the Service and the StatefulSet's controller would, by what the objects say.
 
 use super::{read, released, source, write};
-use crate::compat::tools;
-use crate::support::{Server, Settings, line, programs, server::free_address, wait};
+use crate::{
+    compat::tools,
+    support::{Server, Settings, line, programs, server::free_address, wait},
+};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use parking_lot::RwLock;
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};

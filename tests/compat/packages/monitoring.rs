@@ -1,9 +1,11 @@
 //! The alerts and the board, by a real Prometheus that scrapes a real node as the sample configuration says.
 
 use super::{load, read, source, tap, write};
-use crate::compat::tools;
-use crate::support::{
-    Settings, cluster::Cluster, http, kafka_client::KafkaClient, programs, server::free_address, wait,
+use crate::{
+    compat::tools,
+    support::{
+        Settings, cluster::Cluster, http, kafka_client::KafkaClient, programs, server::free_address, wait,
+    },
 };
 use serde_json::Value;
 use std::{

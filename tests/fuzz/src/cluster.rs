@@ -1,13 +1,13 @@
 //! What the disk and the other members give to the cluster room: log segments, snapshot files, messages; and
 //! blocks.
 
-use super::{ACCEPTED, Decoder, said, sealed};
+use crate::{ACCEPTED, Decoder, said, sealed};
 use bytes::Bytes;
 use serde_json::json;
 use std::{path::Path, sync::Arc};
 use tollgate_cluster::{
     DatabaseId,
-    consensus::{Heartbeat, Digest, Frame, Ineligibility},
+    consensus::{Digest, Frame, Heartbeat, Ineligibility},
     disk::{Disk, FaultyDisk},
     log::{self, CopiedLog, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, SnapshotMeta},
     replica::{GroupConfig, Outbox, RaftMessage, Replica},
@@ -82,7 +82,8 @@ pub(super) const PEER_FRAME: Decoder = Decoder {
     name: "peer_frame",
     target: |bytes| said(Frame::decode(&Bytes::copy_from_slice(bytes))),
     seeds: || {
-        let beat = Heartbeat { impediment: Some(Ineligibility::Disk), members: vec![1, 2], ..Heartbeat::default() };
+        let beat =
+            Heartbeat { impediment: Some(Ineligibility::Disk), members: vec![1, 2], ..Heartbeat::default() };
         let digest = Digest { partition: 1, index: 2, tables: vec![("CARDS".to_string(), 3)] };
         let encode = |frame: Frame| {
             let mut bytes = Vec::new();
@@ -96,7 +97,7 @@ pub(super) const PEER_FRAME: Decoder = Decoder {
 
 pub(super) const PEER_GREETING: Decoder = Decoder {
     name: "peer_greeting",
-    target: |bytes| said(tollgate::peers::read_first_message(bytes)),
+    target: |bytes| said(tollgate_node::peers::read_first_message(bytes)),
     seeds: || {
         let port = json!({ "host": "::1", "port": 3021 });
         let retention = json!({ "stream_rows": 1, "sessions_us": 2, "exports": [] });

@@ -1,17 +1,16 @@
 //! What Kafka's clients send.
 
-use super::{ACCEPTED, Decoder, said, sealed};
+use crate::{ACCEPTED, Decoder, said, sealed};
 use bytes::Bytes;
 use std::sync::OnceLock;
-use tollgate::{
-    format::fuzz,
-    security::sasl::{Exchange, Mechanism, NONCE_BYTES, Step, testing::OneUser},
-    wire::kafka::{
-        groups::{Config, Effect, Groups, Identity, JoinGroup, SyncGroup},
-        protocol::{Out, Request, read_any, read_head, seeds},
-    },
+use tollgate_config::Mechanism;
+use tollgate_formats::fuzz;
+use tollgate_node::security::sasl::{Exchange, NONCE_BYTES, Step, testing::OneUser};
+use tollgate_protocol::kafka::{
+    groups::{Config, Effect, Groups, Identity, JoinGroup, SyncGroup},
+    messages::{Out, Request, read_any, read_head, seeds},
+    records::{BatchWriter, Batches, Compression, NewRecord, RecordsError},
 };
-use tollgate_engine::records::{BatchWriter, Batches, Compression, NewRecord, RecordsError};
 
 /// Of one batch, decompressed.
 const PLAIN_BYTES_MAX: usize = 1 << 20;
@@ -94,9 +93,9 @@ fn request(frame: &[u8]) -> String {
     ACCEPTED.to_string()
 }
 
-fn read_body(head: &tollgate::wire::kafka::protocol::RequestHead, body: Vec<u8>) -> Request {
+fn read_body(head: &tollgate_protocol::kafka::messages::RequestHead, body: Vec<u8>) -> Request {
     let flexible = head.api.is_flexible(head.version);
-    let mut reader = tollgate::wire::kafka::protocol::Reader::new(body.into(), head.version, flexible);
+    let mut reader = tollgate_protocol::kafka::messages::Reader::new(body.into(), head.version, flexible);
     Request::read(head.api, &mut reader).expect("our own bytes are a request")
 }
 

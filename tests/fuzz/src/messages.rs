@@ -1,25 +1,26 @@
 //! The messages of banks, at the doors of the pack `bank`. What is read is also answered.
 
-use super::{Decoder, said};
+use crate::{Decoder, said};
 use std::{error::Error, sync::LazyLock};
-use tollgate_procedures::rules::{
-    self, Policy, decide,
-    tokens::{self, TokenKey},
+use tollgate_rules::{
+    Policy,
+    formats::tokens::{self, TokenKey},
+    runtime::decide,
 };
 use tollgate_schema::catalog::PackDef;
 
 macro_rules! text_of {
     ($path:literal) => {
-        include_str!(concat!("../../../procedures/", $path))
+        include_str!(concat!("../../../", $path))
     };
 }
 
 fn policy(text: &str) -> Policy {
-    let files = [("policy.toml", text), ("schema.sql", text_of!("packs/bank/schema.sql"))];
+    let files = [("policy.toml", text), ("schema.sql", text_of!("procedures/packs/bank/schema.sql"))];
     let files = files.map(|(name, text)| (name.to_string(), text.to_string())).into();
     let pack = PackDef { name: "bank".to_string(), files };
-    let registry = tollgate_procedures::Registry::new().pack(&pack).expect("the pack is sound");
-    rules::compile(registry.catalog(), &pack).expect("the pack is sound").policies.remove(0)
+    let registry = tollgate_registry::Registry::new().pack(&pack).expect("the pack is sound");
+    tollgate_rules::compile(registry.catalog(), &pack).expect("the pack is sound").policies.remove(0)
 }
 
 fn answer(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
@@ -38,13 +39,15 @@ fn answer(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
 }
 
 const DIALECTS: [(&str, &str); 3] = [
-    ("iso8583", text_of!("tests/messages/jpos.iso8583.hex")),
-    ("iso8583-binary", text_of!("tests/messages/pyiso8583.iso8583-binary.hex")),
-    ("iso8583-bcd", text_of!("tests/messages/jpos.iso8583-bcd.hex")),
+    ("iso8583", text_of!("crates/registry/tests/messages/jpos.iso8583.hex")),
+    ("iso8583-binary", text_of!("crates/registry/tests/messages/pyiso8583.iso8583-binary.hex")),
+    ("iso8583-bcd", text_of!("crates/registry/tests/messages/jpos.iso8583-bcd.hex")),
 ];
 
 static CARDS: LazyLock<[Policy; 3]> = LazyLock::new(|| {
-    DIALECTS.map(|(format, _)| policy(&text_of!("packs/bank/authorizations.toml").replace("iso8583", format)))
+    DIALECTS.map(|(format, _)| {
+        policy(&text_of!("procedures/packs/bank/authorizations.toml").replace("iso8583", format))
+    })
 });
 
 /// The first byte chooses the dialect.
@@ -70,7 +73,8 @@ pub(super) const ISO_8583: Decoder = Decoder {
 };
 
 static TRANSFERS: LazyLock<[Policy; 2]> = LazyLock::new(|| {
-    [text_of!("packs/bank/statuses.toml"), text_of!("packs/bank/transfers.toml")].map(policy)
+    [text_of!("procedures/packs/bank/statuses.toml"), text_of!("procedures/packs/bank/transfers.toml")]
+        .map(policy)
 });
 
 pub(super) const ISO_20022: Decoder = Decoder {
@@ -78,9 +82,9 @@ pub(super) const ISO_20022: Decoder = Decoder {
     target: |bytes| said(answer(&TRANSFERS[0], bytes).or_else(|_| answer(&TRANSFERS[1], bytes))),
     seeds: || {
         let messages = [
-            text_of!("tests/messages/pain.001.001.09.xml"),
-            text_of!("tests/messages/pacs.008.001.08.xml"),
-            text_of!("tests/messages/pacs.002.001.10.xml"),
+            text_of!("crates/registry/tests/messages/pain.001.001.09.xml"),
+            text_of!("crates/registry/tests/messages/pacs.008.001.08.xml"),
+            text_of!("crates/registry/tests/messages/pacs.002.001.10.xml"),
         ];
         messages.map(Vec::from).into()
     },

@@ -1,8 +1,8 @@
 //! What PostgreSQL's clients send: a type byte and the body of a message, with the statements and the values
 //! that are in it.
 
-use super::{Decoder, said};
-use tollgate::wire::postgres::{
+use crate::{Decoder, said};
+use tollgate_api_postgres::{
     command,
     message::{self, Format, Message, StartupPacket},
     value,

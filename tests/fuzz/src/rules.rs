@@ -1,16 +1,12 @@
 //! Rules that users write: single expressions, and whole packs. What is taken is also evaluated.
 
-use super::{ACCEPTED, Decoder, text};
+use crate::{ACCEPTED, Decoder, text};
 use std::sync::OnceLock;
-use tollgate_procedures::{
-    Registry,
-    registry::check_pack,
-    rules::language::{
-        Compiler, Entity, EventHistory, ExpressionError, ExpressionId, RuleInputs, Names, Observations, Program,
-        Truth, Variable,
-    },
-    testing::Database,
+use tollgate_cel::{
+    Compiler, Entity, EventHistory, ExpressionError, ExpressionId, Names, Observations, Program, RuleInputs,
+    Truth, Variable,
 };
+use tollgate_registry::{Registry, registry::check_pack, testing::Database};
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
     ddl, record,

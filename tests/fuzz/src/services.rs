@@ -1,7 +1,8 @@
 //! What the services around a node send: an object store's answers, and a caller's place in a trace.
 
-use super::{Decoder, said};
-use tollgate::{backup::s3::answers, traces::Parent};
+use crate::{Decoder, said};
+use tollgate_node::traces::Parent;
+use tollgate_services::backup::s3::responses;
 
 const LISTING: &str = "<?xml version=\"1.0\"?><ListBucketResult xmlns=\"urn:s3\"><IsTruncated>true</IsTruncated>\
     <Contents><Key>a&amp;b/c</Key><Size>7</Size></Contents>\
@@ -10,8 +11,8 @@ const LISTING: &str = "<?xml version=\"1.0\"?><ListBucketResult xmlns=\"urn:s3\"
 pub(super) const S3_ANSWER: Decoder = Decoder {
     name: "s3_answer",
     target: |bytes| {
-        assert!(answers::refusal(403, None, bytes).len() < 256, "a refusal repeats no more than two words");
-        said(answers::page(bytes))
+        assert!(responses::refusal(403, None, bytes).len() < 256, "a refusal repeats no more than two words");
+        said(responses::page(bytes))
     },
     seeds: || vec![LISTING.into()],
     words: &[

@@ -1,7 +1,7 @@
 //! What comes with a single sign-on: the provider's keys, and on the next line a token.
 
-use super::{Decoder, said, text};
-use tollgate::security::token::{self, ExpectedClaims, KeySet};
+use crate::{Decoder, said, text};
+use tollgate_node::security::token::{self, ExpectedClaims, KeySet};
 
 /// Node's cryptography has made both.
 const KEYS: &str = r#"{"keys":[{"kty":"EC","x":"wN9q3bSPqsy4TdPDIGkNcrhZnjYMcEjWUGxjz94kfbk","y":"JxyloHFT_VSSV-IL6sDj1vwaYg3BPWDLHulxCOTS_uw","crv":"P-256"}]}"#;

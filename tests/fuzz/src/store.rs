@@ -1,14 +1,14 @@
 //! What the log and snapshots give back to a store: effects, and sections.
 
-use super::{ACCEPTED, Decoder};
+use crate::{ACCEPTED, Decoder};
 use std::sync::{Arc, OnceLock};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
-    ddl, dynamic,
+    ddl,
     row::RowRef,
-    store::Store,
     value::Value,
 };
+use tollgate_storage::{Store, dynamic};
 
 pub(super) const METRO: &str = include_str!("../../../schema/metro.sql");
 

@@ -1,29 +1,24 @@
 //! What people write, and programs for them: values, DDL, ad hoc SQL, JSON, CSV, configuration.
 
-use super::{ACCEPTED, Decoder, said, store, text, volt};
+use crate::{ACCEPTED, Decoder, said, store, text, volt};
 use csv::StringRecord;
 use std::sync::{Arc, OnceLock};
-use tollgate::{
-    backup::manifest::{self, Manifest},
-    cli::rows_of_csv,
-    config::Config,
-    tools::{
-        client::declared::DeclaredField,
-        replay::{places::Locations, survey::Survey, tap},
-    },
-    wire::http,
-};
+use tollgate::cli::rows_of_csv;
+use tollgate_client::catalog::DeclaredField;
+use tollgate_config::Config;
+use tollgate_loadgen::replay::{locations::Locations, survey::Survey, tap};
 use tollgate_schema::{
     catalog::Catalog,
     codec::ParamReader,
     ddl,
-    store::{ReadSnapshot, Store},
     types::Type,
     value::{Value, convert},
 };
+use tollgate_services::backup::manifest::{self, Manifest};
 use tollgate_sql::{
-    ChangeSize, Environment, Partitions, PlanBudget, Script, PlanContext, SqlError, Statement, Usage, plan,
+    ChangeSize, Environment, Partitions, PlanBudget, PlanContext, Script, SqlError, Statement, Usage, plan,
 };
+use tollgate_storage::{ReadSnapshot, Store};
 
 pub(super) const VALUE: Decoder = Decoder {
     name: "value_text",
@@ -271,7 +266,7 @@ pub(super) const CONFIG: Decoder = Decoder {
     target: |bytes| said(Config::parse(&text(bytes))),
     seeds: || {
         vec![
-            tollgate::config::SAMPLE.as_bytes().to_vec(),
+            tollgate_config::SAMPLE.as_bytes().to_vec(),
             b"partitions = 8\n[limits]\nconnections = 1".to_vec(),
         ]
     },
@@ -314,7 +309,7 @@ pub(super) const HTTP_BODY: Decoder = Decoder {
     target: |bytes| {
         let Some((which, body)) = bytes.split_first() else { return "no procedure".to_string() };
         let procedure = &volt::procedure(*which).procedure;
-        let parameters = http::parameters_of_body(body, procedure);
+        let parameters = tollgate_api_http::parameters_of_body(body, procedure);
         if let Ok(parameters) = &parameters {
             let mut reader = ParamReader::new(parameters).expect("it was just written");
             let given = reader.total();

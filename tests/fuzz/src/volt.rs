@@ -1,31 +1,31 @@
 //! What a client of the Volt port sends: frames, login, calls, parameters of procedures; and what our own
 //! tools read.
 
-use super::{ACCEPTED, Decoder, said, store};
+use crate::{ACCEPTED, Decoder, said, store};
 use std::{
     cell::Cell,
     sync::{Arc, OnceLock},
 };
-use tollgate::{
-    tools::client::CallResponse,
-    wire::volt::{
-        invocation::Invocation,
-        login::{LoginReply, LoginRequest},
-        system::{catalog as catalog_of, information, partition_keys, statistics, subscribe},
-    },
+use tollgate_api_volt::system_tables::{
+    catalog as catalog_of, information, partition_keys, statistics, subscribe,
 };
+use tollgate_client::CallResponse;
 use tollgate_procedures::{
-    Abort, MultiTx, Registry, Results, Tx,
+    Abort, MultiTx, Results, Tx,
     builtin::{
         groups::{CommittedOffset, GroupCommit},
         logs::{LogAppend, LogTrim},
         topics::NumbersTake,
     },
-    own_call::SystemCall,
     parameter::partition_of,
     procedure::Code,
-    registry::RegisteredProcedure,
+    system_call::SystemCall,
 };
+use tollgate_protocol::volt::{
+    invocation::Invocation,
+    login::{LoginReply, LoginRequest},
+};
+use tollgate_registry::{Registry, registry::RegisteredProcedure};
 use tollgate_schema::{
     catalog::Catalog,
     codec::{
@@ -35,10 +35,10 @@ use tollgate_schema::{
         status::Status,
     },
     ring::Ring,
-    store::Store,
     types::Type,
     value::{Decimal, Value},
 };
+use tollgate_storage::Store;
 
 pub(super) const FRAMES: Decoder = Decoder {
     name: "volt_frames",
@@ -291,7 +291,7 @@ pub(super) const PROCEDURE_CALL: Decoder = Decoder {
 
 pub(super) fn registry() -> &'static Registry {
     static REGISTRY: OnceLock<Registry> = OnceLock::new();
-    REGISTRY.get_or_init(tollgate_procedures::transit::registry)
+    REGISTRY.get_or_init(tollgate_metro::registry)
 }
 
 /// The first byte of an input for the procedure of that name.

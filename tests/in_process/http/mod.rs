@@ -19,12 +19,15 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tollgate::{config::Config, server::Node};
+use tollgate::server::Node;
+use tollgate_config::Config;
 use tollgate_procedures::{
-    Abort, MultiTx, Procedure, Registry, Results, Tx,
+    Abort, MultiTx, Procedure, Results, Tx,
     transaction::{Decision, Outcome},
 };
-use tollgate_schema::{codec::TableHeader, dynamic, typed::Access, types::Type, value::Value};
+use tollgate_registry::Registry;
+use tollgate_schema::{codec::TableHeader, types::Type, value::Value};
+use tollgate_storage::{dynamic, typed::Access};
 
 const DDL: &str = "
     CREATE TABLE accounts (id INTEGER NOT NULL, name VARCHAR(20), balance BIGINT DEFAULT 0 NOT NULL, PRIMARY KEY (id));
@@ -127,7 +130,7 @@ impl Server {
 
     fn with_payments(directory: &Path) -> Server {
         let server = Server::start(directory);
-        let files = Json::from_iter(tollgate_procedures::packs::PAYMENTS.iter().copied());
+        let files = Json::from_iter(tollgate_rules::bundled::PAYMENTS.iter().copied());
         assert_eq!(server.post("/api/v1/packs/payments", &format!(r#"{{"files":{files}}}"#)).status, 200);
         server
     }

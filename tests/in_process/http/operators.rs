@@ -170,7 +170,7 @@ fn everything_is_described() {
     assert!(document["paths"]["/api/v1/procedures/Pay"]["post"].is_object());
     let page = server.get("/");
     assert!(page.header("content-type").is_some_and(|kind| kind.starts_with("text/html")), "{page:?}");
-    for (method, path, _) in tollgate::wire::http::ENDPOINTS {
+    for (method, path, _) in tollgate_api_http::ENDPOINTS {
         let may_be_unknown = path.contains('{');
         let path = path.replace("{name}", "payments").replace("{id}", "t1");
         let answer = server.connect().send(&method.to_uppercase(), &path, &[], b"");

@@ -2,7 +2,7 @@
 
 use super::{Client, Server};
 use std::{io::Read, net::Shutdown};
-use tollgate::limits;
+use tollgate_config::limits;
 
 const JSON: &str = "Content-Type: application/json\r\n";
 

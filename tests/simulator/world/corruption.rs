@@ -7,13 +7,13 @@ use crate::simulator::{
 };
 use rand::{Rng, seq::IndexedRandom};
 use std::path::Path;
-use tollgate::node::log_repair;
 use tollgate_cluster::{
     DatabaseId,
     consensus::Frame,
-    disk::{FaultyDisk, CrashRetention},
+    disk::{CrashRetention, FaultyDisk},
     log::{self, RecordSummary},
 };
+use tollgate_node::runtime::log_repair;
 
 const RECORD_HEADER_BYTES: u64 = 32;
 

@@ -1,10 +1,14 @@
 //! Encodes the messages of `TransitService.java` and decodes its answers. Numbers have the machine's byte
 //! order, as in Aeron's buffers.
 
-use crate::transit::judge::Outcome;
-use crate::transit::population::{Card, FARE_CENTS, Station};
-use crate::transit::stream::{ENTRY, Tap};
-use crate::wire::Reply;
+use crate::{
+    transit::{
+        population::{Card, FARE_CENTS, Station},
+        reference::Outcome,
+        stream::{ENTRY, Tap},
+    },
+    wire::Reply,
+};
 
 /// The client stores each answer in so many bytes: latency, outcome, length of the text, text.
 pub(super) const ANSWER_BYTES: usize = 56;

@@ -4,14 +4,18 @@
 mod cluster;
 mod messages;
 
-use anyhow::Context;
-
-use self::cluster::{Cluster, Pace, Phase};
 use super::Kind;
-use crate::taps::{Figures, MAX_SINGLE_CALLS, Plan};
-use crate::transit::population::{Population, STATIONS};
-use crate::transit::stream::TapStream;
-use crate::{clock, machine, verify};
+use crate::{
+    clock, machine,
+    taps::{Figures, MAX_SINGLE_CALLS, Plan},
+    transit::{
+        population::{Population, STATIONS},
+        stream::TapStream,
+    },
+    verify,
+};
+use anyhow::Context;
+use cluster::{Cluster, Pace, Phase};
 
 /// As many calls are in flight as Tollgate gets.
 const WINDOW: usize = 16_384;
@@ -101,8 +105,7 @@ fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::tally::Counts;
-    use crate::transit::judge::ReferenceModel;
+    use crate::{load::tally::Counts, transit::reference::ReferenceModel};
 
     #[test]
     #[ignore = "requires Java; run by `cargo xtask compat`"]
@@ -121,7 +124,8 @@ mod tests {
         let figures = run(&plan).unwrap();
         let Figures { accepted, rejected, fraud, errors: failed, .. } = figures;
         let counts = Counts { accepted, rejected, fraud, failed };
-        let (mut stream, mut judge) = (TapStream::new(plan.seed, population), ReferenceModel::new(population));
+        let (mut stream, mut judge) =
+            (TapStream::new(plan.seed, population), ReferenceModel::new(population));
         let mut expected = Counts::default();
         for _ in 0..counts.total() {
             expected.add(judge.judge(&stream.next_tap()).0);

@@ -12,11 +12,12 @@ mod rules;
 pub(super) mod tollgate;
 mod work;
 
-use anyhow::{Context as _, ensure};
-use serde::Serialize;
-
-use self::{payments::Payment, rules::Rule, work::Work};
 use crate::median::middle;
+use anyhow::{Context as _, ensure};
+use payments::Payment;
+use rules::Rule;
+use serde::Serialize;
+use work::Work;
 
 /// Of the stream, on average: ten days of it, so that payments leave the longest window, too.
 const PAYMENTS_PER_USER: usize = 40;

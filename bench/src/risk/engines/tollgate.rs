@@ -1,20 +1,5 @@
 //! Tollgate's own rules and windows in process: its rule language over a partition's store.
 
-use std::fmt::Write as _;
-
-use anyhow::Context as _;
-use tollgate_procedures::rules::language::{
-    Compiler, Entity, EventHistory, ExpressionId, RuleInputs, Names, Observations, Program, Variable,
-};
-use tollgate_schema::{
-    catalog::{Catalog, TableId},
-    ddl,
-    row::RowRef,
-    store::{History, Store},
-    types::Type,
-    value::Value,
-};
-
 use super::{
     Engine, Pass, Task,
     payments::{COLUMNS, FIELDS, Payment, WINDOWS, field_name},
@@ -22,6 +7,19 @@ use super::{
     work::Work,
 };
 use crate::clock;
+use anyhow::Context as _;
+use std::fmt::Write as _;
+use tollgate_cel::{
+    Compiler, Entity, EventHistory, ExpressionId, Names, Observations, Program, RuleInputs, Variable,
+};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    ddl,
+    row::RowRef,
+    types::Type,
+    value::Value,
+};
+use tollgate_storage::{History, Store};
 
 const WORKS: [Work; 5] =
     [Work::Windows, Work::Rules(100), Work::Rules(1_000), Work::Decisions(100), Work::Decisions(1_000)];

@@ -1,18 +1,17 @@
 //! Compares a service's answers with the published logic. A service reads its own clock, so that the time of
 //! a payment is the one that its answer tells.
 
-use anyhow::ensure;
-use serde::Deserialize;
-
 use super::PATH;
 use crate::{
     load::{
         callers::{self, Calls},
         connection::Connection,
     },
-    transit::{judge::Outcome, random::Random},
+    transit::{random::Random, reference::Outcome},
     wire::http::post,
 };
+use anyhow::ensure;
+use serde::Deserialize;
 use tollgate_testkit::published_assessment::{
     Assessment, BLOCKED_USER, Counters, Request, published_assessment, random_request,
 };

@@ -175,8 +175,9 @@ impl Image {
 impl Inode {
     fn after_crash(&self, keep: CrashRetention, random: &mut SplitMix64) -> Vec<u8> {
         let mut kept = self.durable.clone();
-        let keeps =
-            |random: &mut SplitMix64| keep == CrashRetention::Everything || (keep == CrashRetention::Subset && random.coin());
+        let keeps = |random: &mut SplitMix64| {
+            keep == CrashRetention::Everything || (keep == CrashRetention::Subset && random.coin())
+        };
         if let Some(cut_to) = self.cut_to
             && keeps(random)
         {
@@ -240,7 +241,11 @@ mod tests {
         image.sync_names(Path::new("d"));
         assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(b"x".to_vec()));
         image.change_names(NameChange::Rename { from: "d/a".into(), to: "d/b".into() }).unwrap();
-        assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(b"x".to_vec()), "the rename is lost");
+        assert_eq!(
+            content_after(&image, CrashRetention::Durable, 0),
+            Some(b"x".to_vec()),
+            "the rename is lost"
+        );
         assert_eq!(content_after(&image, CrashRetention::Everything, 0), None);
     }
 

@@ -19,7 +19,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// What goes with the server into the archive and the Debian package: from where, and to where below `share`.
 const SHARED_FILES: [(&str, &str); 10] = [
     ("procedures/packs", "tollgate/packs"),
-    ("src/config/sample.toml", "tollgate/sample.toml"),
+    ("crates/config/src/sample.toml", "tollgate/sample.toml"),
     ("packaging/monitoring/board.json", "tollgate/monitoring/board.json"),
     ("packaging/monitoring/prometheus.yaml", "tollgate/monitoring/prometheus.yaml"),
     ("packaging/monitoring/rules.yaml", "tollgate/monitoring/rules.yaml"),

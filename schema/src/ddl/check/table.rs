@@ -8,7 +8,7 @@ use super::{
     Builder, columns, find_column, find_columns,
 };
 use crate::{
-    catalog::{KeyDef, TableOrganization, TableDef, TableKind, Ttl},
+    catalog::{KeyDef, TableDef, TableKind, TableOrganization, Ttl},
     row::{HISTORY_ROW_BYTES_MAX, Layout},
     types::Type,
 };

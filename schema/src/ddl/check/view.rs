@@ -8,7 +8,7 @@ use super::{
     },
     Builder,
     columns::{self, COLUMNS_MAX},
-    expression::{NUMBER, Source, TIME, Typed, ExpectedType},
+    expression::{ExpectedType, NUMBER, Source, TIME, Typed},
 };
 use crate::{
     catalog::{

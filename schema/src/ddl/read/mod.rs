@@ -3,7 +3,6 @@
 mod alter;
 mod columns;
 mod expression;
-mod foreign;
 mod index;
 mod names;
 mod pack;
@@ -12,17 +11,16 @@ mod stream;
 mod table;
 mod task;
 mod topic;
+mod unsupported;
 mod view;
-
-use sqlparser::tokenizer::Token;
-
-use foreign::UnsupportedObjects;
 
 use super::{
     DdlError, DdlWarning,
     statement::{Drop, DropKind, KeyKind, Statement},
     tokens::{Tokens, check_length},
 };
+use sqlparser::tokenizer::Token;
+use unsupported::UnsupportedObjects;
 
 /// All statements of a text that this server has written itself.
 pub(super) fn statements(text: &str) -> Result<Vec<Statement>, DdlError> {
@@ -46,7 +44,10 @@ pub(super) fn script(text: &str, is_script: bool) -> Result<(Vec<Statement>, Vec
     Ok((statements, warnings))
 }
 
-fn read(tokens: &mut Tokens<'_>, mut foreign: Option<&mut UnsupportedObjects>) -> Result<Vec<Statement>, DdlError> {
+fn read(
+    tokens: &mut Tokens<'_>,
+    mut foreign: Option<&mut UnsupportedObjects>,
+) -> Result<Vec<Statement>, DdlError> {
     let mut statements = Vec::new();
     loop {
         while tokens.accept(&Token::SemiColon) {}

@@ -6,23 +6,10 @@ mod nodes;
 mod terminal;
 
 use super::ports::Ports;
-use crate::{
-    cli::{
-        cluster::{report, status_text},
-        demo::{simulate::create_cards, workload::Seconds},
-        output::{grouped, print_json, print_line},
-    },
-    config::Listen,
-    os::{
-        clock,
-        stop::{self, StopSignal},
-    },
-    peers::report::ClusterReport,
-    tools::{
-        audit::{Audit, ClientStats, AuditResults},
-        client::ServerAddress,
-        simulate::drive::{self, DriverContext, Rate},
-    },
+use crate::cli::{
+    cluster::{report, status_text},
+    demo::{simulate::create_cards, workload::Seconds},
+    output::{grouped, print_json, print_line},
 };
 use anyhow::{Context, Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -34,6 +21,17 @@ use std::{
     process::ExitCode,
     sync::Arc,
     time::{Duration, Instant},
+};
+use tollgate_client::ServerAddress;
+use tollgate_config::Listen;
+use tollgate_loadgen::{
+    audit::{Audit, AuditResults, ClientStats},
+    simulate::drive::{self, DriverContext, Rate},
+};
+use tollgate_node::peers::report::ClusterReport;
+use tollgate_sys::{
+    clock,
+    stop::{self, StopSignal},
 };
 
 const FAULT_LASTS: Duration = Duration::from_secs(3);
@@ -112,7 +110,12 @@ impl ClusterDemo {
     }
 
     /// What was found, and how many faults there were. The nodes end with it.
-    fn tap(&self, mut cluster: DemoCluster, rate: f64, stop: &Arc<StopSignal>) -> Result<(AuditResults, usize)> {
+    fn tap(
+        &self,
+        mut cluster: DemoCluster,
+        rate: f64,
+        stop: &Arc<StopSignal>,
+    ) -> Result<(AuditResults, usize)> {
         cluster.wait_until_whole()?;
         let ports: Vec<ServerAddress> =
             cluster.nodes.iter().map(|node| node.config.listen.volt.into()).collect();

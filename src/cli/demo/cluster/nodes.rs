@@ -1,11 +1,6 @@
 //! The demo's nodes: this program once more for each, with a folder, a configuration and a log file of its
 //! own.
 
-use crate::{
-    config::{Config, Listen},
-    os::child::ChildProcess,
-    peers::joining,
-};
 use anyhow::{Context, Result, ensure};
 use std::{
     fs::{self, File},
@@ -13,6 +8,9 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
+use tollgate_config::{Config, Listen};
+use tollgate_node::peers::joining;
+use tollgate_sys::child::ChildProcess;
 
 pub(super) struct DemoNode {
     pub(super) config: Config,

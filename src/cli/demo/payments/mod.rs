@@ -2,9 +2,9 @@
 //! and over Kafka, and a live table that shows what the rules make of them. The rules may be changed
 //! meanwhile.
 
-mod facts;
 mod rules;
 mod run;
+mod stats;
 mod view;
 
 use super::{announce, ports::Ports, topic_reader::TopicReader};
@@ -15,20 +15,13 @@ use crate::{
         output::{print_json, print_line, program},
         serve::{start_logging, with_packs},
     },
-    config::{Config, Listen},
-    os::stop::{self, StopSignal},
-    packs,
     server::Node,
-    tools::{
-        client::address::HTTP_PORT,
-        simulate::drive::{self, DriverContext, Rate},
-    },
 };
 use anyhow::{Context, Result};
 use clap::Args;
-use facts::PaymentStats;
 use run::Run;
 use serde_json::Value as Json;
+use stats::PaymentStats;
 use std::{
     fs,
     net::SocketAddr,
@@ -37,7 +30,12 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tollgate_procedures::{Registry, packs::PAYMENTS};
+use tollgate_client::address::HTTP_PORT;
+use tollgate_config::{Config, Listen, packs};
+use tollgate_loadgen::simulate::drive::{self, DriverContext, Rate};
+use tollgate_registry::Registry;
+use tollgate_rules::bundled::PAYMENTS;
+use tollgate_sys::stop::{self, StopSignal};
 use view::View;
 
 /// Judge payments by a pack of rules that can be changed meanwhile, with a live table
@@ -119,12 +117,18 @@ impl PaymentsDemo {
     }
 
     /// What the run came to, and the error that ended it, if one did.
-    fn simulate(&self, node: &Node, pack: &str, stop: &Arc<StopSignal>) -> Result<(PaymentStats, Result<()>)> {
+    fn simulate(
+        &self,
+        node: &Node,
+        pack: &str,
+        stop: &Arc<StopSignal>,
+    ) -> Result<(PaymentStats, Result<()>)> {
         let server = node.volt_address.into();
         let mut run = Run::new(pack);
         let kafka = node.kafka_address.to_string();
         let reader = TopicReader::start(&kafka, DECISIONS, GROUP, run.decision_counter())?;
-        let drive = DriverContext { server, stop: stop.clone(), end: self.seconds.end(), window: KAFKA_WINDOW };
+        let drive =
+            DriverContext { server, stop: stop.clone(), end: self.seconds.end(), window: KAFKA_WINDOW };
         let simulators = run.start(&drive, node, self.rate, self.kafka_rate)?;
         let (mut view, mut next) = (View::new(), run.began());
         loop {

@@ -2,10 +2,8 @@
 //! of a run.
 
 use std::{sync::Arc, time::Instant};
-use tollgate_procedures::{
-    Registry,
-    rules::{Policy, model::Ruleset},
-};
+use tollgate_registry::Registry;
+use tollgate_rules::{Policy, model::Ruleset};
 
 /// Every version of a pack's policies that was seen in force. Each counts for itself, so that nothing is lost
 /// when another takes its place.
@@ -84,13 +82,13 @@ impl ActiveRules {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::os::clock;
     use std::time::Duration;
-    use tollgate_procedures::packs;
+    use tollgate_rules::bundled;
     use tollgate_schema::catalog::PackDef;
+    use tollgate_sys::clock;
 
     fn registry(change: (&str, &str)) -> Registry {
-        let files = packs::PAYMENTS.iter().map(|(name, text)| {
+        let files = bundled::PAYMENTS.iter().map(|(name, text)| {
             let text = text.replace(change.0, change.1);
             (name.to_string(), text)
         });

@@ -1,28 +1,26 @@
 //! A run under way: who pays, and what is counted meanwhile.
 
 use super::{
-    facts::{Decisions, PaymentStats},
     rules::ActiveRules,
+    stats::{Decisions, PaymentStats},
 };
 use crate::{
-    cli::demo::{node_facts::NodeStats, simulators::Simulators},
-    os::clock,
+    cli::demo::{node_stats::NodeStats, simulators::Simulators},
     server::Node,
-    tools::{
-        client::latency::LatencySummary,
-        simulate::{
-            assessments::AssessmentTally,
-            drive::{self, DriverContext, Rate},
-            payments::Payments,
-            tally::CallTally,
-        },
-    },
 };
 use anyhow::Result;
 use parking_lot::Mutex;
 use rand::{SeedableRng, rngs::SmallRng};
 use serde::Deserialize;
 use std::{sync::Arc, time::Instant};
+use tollgate_client::latency::LatencySummary;
+use tollgate_loadgen::simulate::{
+    assessments::AssessmentTally,
+    drive::{self, DriverContext, Rate},
+    payments::Payments,
+    tally::CallTally,
+};
+use tollgate_sys::clock;
 
 pub(super) struct Run {
     began: Instant,

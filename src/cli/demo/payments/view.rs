@@ -1,11 +1,9 @@
 //! The live table of payments: drawn in place on a terminal, a line a second elsewhere. To stderr.
 
-use super::facts::PaymentStats;
-use crate::{
-    cli::output::{Grid, grouped},
-    tools::client::latency::LatencySummary,
-};
+use super::stats::PaymentStats;
+use crate::cli::output::{Grid, grouped};
 use indicatif::{ProgressBar, ProgressStyle};
+use tollgate_client::latency::LatencySummary;
 
 /// The table of a running demo, and what it showed last.
 pub(super) struct View {
@@ -108,12 +106,11 @@ fn rate_text(per_second: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        cli::demo::node_facts::NodeStats,
-        tools::{client::http::HttpResponse, simulate::assessments::Assessment},
-    };
+    use crate::cli::demo::node_stats::NodeStats;
     use expect_test::expect;
     use std::{collections::BTreeMap, time::Duration};
+    use tollgate_client::http::HttpResponse;
+    use tollgate_loadgen::simulate::assessments::Assessment;
 
     fn facts(seconds: f64, rejected: u64, approved: u64) -> PaymentStats {
         let mut facts = PaymentStats {

@@ -48,7 +48,7 @@ pub(super) fn station_names(path: &Path) -> Result<BTreeSet<String>> {
         }
     }
     ensure!(!names.is_empty(), "{} names no stations", path.display());
-    let max = crate::tools::replay::places::NAMES_MAX;
+    let max = tollgate_loadgen::replay::locations::NAMES_MAX;
     ensure!(names.len() <= max, "{} names more than {max} stations", path.display());
     Ok(names)
 }

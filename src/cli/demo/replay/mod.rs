@@ -5,16 +5,9 @@ mod prepare;
 mod taps;
 
 use super::{report::Report, workload};
-use crate::{
-    cli::{
-        options::{self, Server},
-        output::{grouped, print_json, print_line},
-    },
-    os::{clock, stop::StopSignal},
-    tools::{
-        replay::{places::Locations, survey::Survey, tap::LineError},
-        simulate::drive::{Rate, riders::RideTallies},
-    },
+use crate::cli::{
+    options::{self, Server},
+    output::{grouped, print_json, print_line},
 };
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
@@ -25,7 +18,12 @@ use std::{
     process::ExitCode,
 };
 use taps::{Replayer, Unknown};
+use tollgate_loadgen::{
+    replay::{locations::Locations, survey::Survey, tap::LineError},
+    simulate::drive::{Rate, riders::RideTallies},
+};
 use tollgate_schema::value::timestamp::parse_timestamp;
+use tollgate_sys::{clock, stop::StopSignal};
 
 /// Replay real taps from a file
 #[derive(Args)]

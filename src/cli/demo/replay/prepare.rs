@@ -1,16 +1,14 @@
 //! The stations and cards that the taps need.
 
-use crate::{
-    os::clock,
-    tools::{
-        client::{Pipeline, ServerAddress},
-        replay::{places::Locations, survey::Survey, tap::Ticket},
-        simulate::{drive::cards::is_duplicate, tally::CallTally},
-    },
-};
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
+use tollgate_client::{Pipeline, ServerAddress};
+use tollgate_loadgen::{
+    replay::{locations::Locations, survey::Survey, tap::Ticket},
+    simulate::{drive::cards::is_duplicate, tally::CallTally},
+};
+use tollgate_sys::clock;
 
 const LAST_REPLIES_MAX: Duration = Duration::from_secs(60);
 /// Writes to a replicated table are transactions of the whole node, one at a time.

@@ -1,17 +1,6 @@
 //! The taps of a file as calls, at the pace they happened or as fast as the server answers.
 
 use super::file;
-use crate::{
-    os::{clock, stop::StopSignal},
-    tools::{
-        client::{ClientError, Pipeline, Reply, ServerAddress},
-        replay::{
-            places::Locations,
-            tap::{self, Direction, Location},
-        },
-        simulate::drive::{Rate, riders::RideTallies},
-    },
-};
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{
@@ -19,6 +8,15 @@ use std::{
     path::Path,
     time::{Duration, Instant},
 };
+use tollgate_client::{ClientError, Pipeline, Reply, ServerAddress};
+use tollgate_loadgen::{
+    replay::{
+        locations::Locations,
+        tap::{self, Direction, Location},
+    },
+    simulate::drive::{Rate, riders::RideTallies},
+};
+use tollgate_sys::{clock, stop::StopSignal};
 
 /// Taps at places that have no id, by name.
 #[derive(Default)]

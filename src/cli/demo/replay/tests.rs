@@ -1,9 +1,9 @@
 //! Real taps replayed: what becomes an entry or an exit, and what is counted as cut or unknown.
 
 use super::*;
-use crate::tools::client::testing;
 use parking_lot::Mutex;
 use std::sync::Arc;
+use tollgate_client::testing;
 use tollgate_schema::{
     codec::{
         ParamReader, TableHeader,
@@ -15,7 +15,7 @@ use tollgate_schema::{
 type Calls = Arc<Mutex<Vec<(String, i64)>>>;
 
 /// A server that lets everybody in; the names of the calls it got, and the first parameter of each.
-fn server() -> (crate::tools::client::ServerAddress, Calls) {
+fn server() -> (tollgate_client::ServerAddress, Calls) {
     let calls = Calls::default();
     let noted = calls.clone();
     let header = TableHeader::new([("card_accepted", Type::TinyInt), ("message", VARCHAR_DEFAULT)]);
@@ -33,7 +33,7 @@ fn server() -> (crate::tools::client::ServerAddress, Calls) {
 }
 
 fn replay(
-    server: crate::tools::client::ServerAddress,
+    server: tollgate_client::ServerAddress,
     file: PathBuf,
     stations: Option<PathBuf>,
 ) -> Result<ExitCode> {
@@ -115,7 +115,7 @@ fn tfl_dataset_is_parsed() {
     let unknown = survey
         .stations
         .iter()
-        .filter(|name| places.id(crate::tools::replay::tap::Location::Station(name)).is_none());
+        .filter(|name| places.id(tollgate_loadgen::replay::tap::Location::Station(name)).is_none());
     let unknown: Vec<_> = unknown.collect();
     assert!(unknown.len() < 40, "most names are found: {unknown:?}");
 }

@@ -1,16 +1,16 @@
 //! Small inputs built to cost as much as possible. Random mutation rarely finds these shapes, because they
 //! need distinct names or references that stay valid.
 
-use super::{decoders, driver, memory};
+use crate::{driver, memory};
 use serde_json::{Value as Json, json};
-use tollgate::wire::http::decoded_bytes;
+use tollgate_api_http::decoded_bytes;
 
 fn record(name: &str, fields: impl IntoIterator<Item = Json>) -> Json {
     json!({ "type": "record", "name": name, "fields": Json::from_iter(fields) })
 }
 
 fn check_schema(schema: &Json) -> String {
-    driver::attempt(decoders::find("kafka_avro_schema"), schema.to_string().as_bytes()).unwrap()
+    driver::attempt(tollgate_fuzz::find("kafka_avro_schema"), schema.to_string().as_bytes()).unwrap()
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn avro_enum_symbols_are_not_copied_into_every_field() {
     let symbols = Json::from_iter((0..2000).map(|number| format!("s{number}")));
     let first = json!({ "name": "f", "type": { "type": "enum", "name": "e", "symbols": symbols } });
     let others = (0..2000).map(|number| json!({ "name": format!("f{number}"), "type": "e" }));
-    assert_eq!(check_schema(&record("a", [first].into_iter().chain(others))), decoders::ACCEPTED);
+    assert_eq!(check_schema(&record("a", [first].into_iter().chain(others))), tollgate_fuzz::ACCEPTED);
 }
 
 #[test]

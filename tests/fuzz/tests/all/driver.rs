@@ -2,10 +2,7 @@
 //! and mutated further. Given the seed, the order of inputs is always the same; only where it ends depends on
 //! the clock.
 
-use super::{
-    decoders::{ACCEPTED, Decoder},
-    memory, mutate,
-};
+use crate::{memory, mutate};
 use rand::{SeedableRng as _, rngs::SmallRng};
 use rustc_hash::{FxHashSet, FxHasher};
 use std::{
@@ -14,6 +11,7 @@ use std::{
     path::Path,
     time::Duration,
 };
+use tollgate_fuzz::{ACCEPTED, Decoder};
 
 const SECONDS: f64 = 1.0;
 /// Inputs kept for what they made the decoder say.
@@ -51,7 +49,7 @@ pub(super) fn run(decoder: &Decoder) {
     }
     let mut heard = FxHashSet::default();
     let (mut tried, mut accepted, seeds) = (0u64, 0u64, corpus.len());
-    let start = tollgate::os::clock::now();
+    let start = tollgate_sys::clock::now();
     // A decoder that is slow on a busy machine still gets enough inputs to be refused some.
     while tried < 200 || start.elapsed() < time {
         let input = mutate::mutated(&mut rng, &corpus, seeds, decoder.words);

@@ -21,20 +21,18 @@ mod memory;
 mod mutate;
 mod regressions;
 
-use tollgate_fuzz as decoders;
-
 /// A test for each decoder, so that each has its time, and a failure its name.
 macro_rules! tests {
     ($($name:ident),* $(,)?) => {
         $(#[test]
         fn $name() {
-            driver::run(decoders::find(stringify!($name)));
+            driver::run(tollgate_fuzz::find(stringify!($name)));
         })*
 
         #[test]
         fn every_decoder_has_its_test() {
             let tested = [$(stringify!($name)),*];
-            let known: Vec<&str> = decoders::DECODERS.iter().map(|decoder| decoder.name).collect();
+            let known: Vec<&str> = tollgate_fuzz::DECODERS.iter().map(|decoder| decoder.name).collect();
             assert_eq!(known, tested);
         }
     };
@@ -93,7 +91,7 @@ fn libfuzzer_has_every_decoder() {
         .collect();
     programs.sort();
     let mut expected: Vec<String> =
-        decoders::DECODERS.iter().map(|decoder| format!("{}.rs", decoder.name)).collect();
+        tollgate_fuzz::DECODERS.iter().map(|decoder| format!("{}.rs", decoder.name)).collect();
     expected.sort();
     assert_eq!(programs, expected);
 }

@@ -1,6 +1,6 @@
 //! Inputs that a decoder once failed on, each a test by what was wrong.
 
-use super::{decoders, driver};
+use crate::driver;
 
 /// Gives the decoder an input, whose bytes are in hex; it must refuse it, and say this.
 fn refuses(decoder: &str, hex: &str, said: &str) {
@@ -14,12 +14,12 @@ fn refuses(decoder: &str, hex: &str, said: &str) {
 }
 
 fn accepts(decoder: &str, input: &str) {
-    let answer = driver::attempt(decoders::find(decoder), input.as_bytes());
-    assert_eq!(answer.as_deref(), Ok(decoders::ACCEPTED));
+    let answer = driver::attempt(tollgate_fuzz::find(decoder), input.as_bytes());
+    assert_eq!(answer.as_deref(), Ok(tollgate_fuzz::ACCEPTED));
 }
 
 fn refuses_bytes(decoder: &str, input: &[u8], said: &str) {
-    let answer = driver::attempt(decoders::find(decoder), input).expect("it neither panics nor hoards");
+    let answer = driver::attempt(tollgate_fuzz::find(decoder), input).expect("it neither panics nor hoards");
     assert!(answer.contains(said), "{answer}");
 }
 
@@ -65,7 +65,7 @@ fn a_rule_of_calls_upon_calls() {
 fn a_rule_of_many_large_patterns() {
     let patterns = (1..60).map(|width| format!("merchant.matches(r\"(\\w{{{width}}}){{9}}\")"));
     let rule = patterns.collect::<Vec<_>>().join(" || ");
-    driver::attempt(decoders::find("rule_text"), rule.as_bytes()).expect("it does not hoard");
+    driver::attempt(tollgate_fuzz::find("rule_text"), rule.as_bytes()).expect("it does not hoard");
 }
 
 /// The last of them stands for 2⁴⁰ texts.

@@ -1,0 +1,112 @@
+//! What people say in requests about rules: JSON bodies, and the names, times and lengths of time in them.
+
+use crate::{body, call::to_json, error::ApiError, procedures::json_response};
+use axum::{
+    extract::{FromRequest, FromRequestParts, Query, Request},
+    http::{StatusCode, request::Parts},
+    response::Response,
+};
+use serde::{Deserialize, de::DeserializeOwned};
+use tollgate_node::security::Caller;
+use tollgate_rules::length_us;
+use tollgate_schema::value::timestamp::parse_moment;
+
+/// A body; an empty one is `{}`. An error names the member.
+pub(crate) struct JsonBody<T>(pub(crate) T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequest<S> for JsonBody<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, _: &S) -> Result<JsonBody<T>, ApiError> {
+        let body = body::read(request.into_body()).await?;
+        let mut json = serde_json::Deserializer::from_slice(if body.is_empty() { b"{}" } else { &body });
+        let read = serde_path_to_error::deserialize(&mut json).map_err(|error| error.to_string());
+        let whole =
+            read.and_then(|read| json.end().map(|()| JsonBody(read)).map_err(|error| error.to_string()));
+        whole.map_err(|error| ApiError::malformed(format!("the body: {error}")))
+    }
+}
+
+/// A body with a password in it. The parser's own words would repeat a value.
+pub(crate) struct SecretBody<T>(pub(crate) T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequest<S> for SecretBody<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<SecretBody<T>, ApiError> {
+        let read = JsonBody::from_request(request, state).await;
+        read.map(|JsonBody(read)| SecretBody(read)).map_err(|mut error| {
+            if let Some((member, _)) = error.message.split_once("invalid type:") {
+                error.message = format!("{member}it is of another type; texts stand in quotes");
+            }
+            error
+        })
+    }
+}
+
+/// What stands behind the `?`.
+pub(crate) struct Options<T>(pub(crate) T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Options<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Options<T>, ApiError> {
+        let Query(options) = Query::try_from_uri(&parts.uri)
+            .map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
+        Ok(Options(options))
+    }
+}
+
+pub(crate) fn ok(answer: &serde_json::Value) -> Result<Response, ApiError> {
+    json_response(StatusCode::OK, to_json(answer)?)
+}
+
+/// Who does something, by his own word. Only a node without users takes it.
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Author(pub(crate) String);
+
+impl TryFrom<String> for Author {
+    type Error = &'static str;
+
+    fn try_from(name: String) -> Result<Author, &'static str> {
+        let name = name.trim();
+        (1..=128)
+            .contains(&name.len())
+            .then(|| Author(name.to_string()))
+            .ok_or("a name has from 1 to 128 bytes")
+    }
+}
+
+/// The user who has logged in, or else whom the request names.
+pub(crate) fn author_of(caller: &Caller, claim: Option<Author>) -> Option<String> {
+    caller.author(claim.map(|person| person.0))
+}
+
+/// `7d`, in microseconds.
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct DurationArg(pub(crate) i64);
+
+impl TryFrom<String> for DurationArg {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<DurationArg, String> {
+        length_us(&text).map(DurationArg)
+    }
+}
+
+/// In microseconds since 1970.
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct TimestampArg(pub(crate) i64);
+
+impl TryFrom<String> for TimestampArg {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<TimestampArg, String> {
+        parse_moment(text.trim())
+            .map(TimestampArg)
+            .ok_or_else(|| format!("'{text}' is no time: 2026-03-02 10:00:00"))
+    }
+}

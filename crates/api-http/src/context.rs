@@ -1,0 +1,59 @@
+//! The dependencies of the HTTP front end, which the server supplies at startup.
+
+use std::sync::Arc;
+use tollgate_config::Config;
+use tollgate_node::{
+    calls::{latency::Latency, router::CallRouter},
+    peers::cluster::Cluster,
+    ports::port::Port,
+    runtime::{
+        clock_monitor::ClockMonitor, executors::Executors, replication::Replication,
+        snapshot_thread::SnapshotTrigger, status_board::StatusBoard,
+    },
+    security::Security,
+    traces::Tracer,
+};
+use tollgate_services::{
+    rules::RulesService,
+    schema_registry::Schemas,
+    sql::SqlService,
+    status::{
+        consumer_lag::ConsumerLagSource, historical_packs::HistoricalExposures, identity::NodeIdentity,
+        node_status::StatusSource,
+    },
+};
+use tollgate_sys::memory_pool::MemoryPool;
+
+/// The components behind the endpoints for calls, SQL, rules and accounts.
+pub struct HttpContext {
+    pub port: Arc<Port>,
+    pub config: Arc<Config>,
+    pub router: Arc<CallRouter>,
+    pub executors: Executors,
+    /// `None` on a single node.
+    pub cluster: Option<Arc<Cluster>>,
+    pub security: Arc<Security>,
+    pub memory_pool: MemoryPool,
+    pub latency: Arc<Latency>,
+    /// `None` if tracing is off.
+    pub tracer: Option<Arc<Tracer>>,
+    pub board: Arc<StatusBoard>,
+    pub schemas: Arc<Schemas>,
+    pub sql: Arc<SqlService>,
+    pub rules: Arc<RulesService>,
+    pub former_exposures: HistoricalExposures,
+}
+
+/// The components behind the endpoints for monitoring, backups and cluster administration.
+pub struct AdminContext {
+    pub identity: NodeIdentity,
+    pub config: Arc<Config>,
+    pub replication: Replication,
+    /// `None` on a single node.
+    pub cluster: Option<Arc<Cluster>>,
+    pub board: Arc<StatusBoard>,
+    pub clock: Arc<ClockMonitor>,
+    pub snapshots: SnapshotTrigger,
+    pub status: Arc<StatusSource>,
+    pub consumer_lag: Arc<dyn ConsumerLagSource>,
+}

@@ -1,0 +1,258 @@
+//! What goes wrong, in the form every error has over HTTP: `{"error":{"code","message","parameter"}}`.
+
+use axum::{
+    http::{HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use serde::Serialize;
+use tollgate_engine::failure::{Failure, FailureKind};
+use tollgate_node::{
+    calls::{CallError, router::AdmissionError},
+    security::{ChangeError, LoginError, PermissionDenied, accounts::AccountsError},
+};
+use tollgate_procedures::parameter::ParameterError;
+use tollgate_schema::{
+    codec::{response::Response as VoltResponse, status::Status},
+    ddl::Position,
+};
+use tollgate_sys::memory_pool::OutOfMemory;
+
+/// When a caller may try again, in seconds: long enough for a queue to drain or a leader to be there.
+const RETRY_AFTER_S: u64 = 1;
+
+/// A refusal or a failure. `code` is for programs, `message` for people.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ApiError {
+    pub(crate) status: StatusCode,
+    pub(crate) code: &'static str,
+    pub(crate) message: String,
+    /// The parameter, field or header that is wrong.
+    pub(crate) parameter: Option<String>,
+    /// Where in a text of SQL.
+    pub(crate) position: Option<Position>,
+    /// It passes by itself, and the caller may try again after so many seconds.
+    pub(crate) retry_after_s: Option<u64>,
+}
+
+impl ApiError {
+    pub(crate) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> ApiError {
+        ApiError {
+            status,
+            code,
+            message: message.into(),
+            parameter: None,
+            position: None,
+            retry_after_s: None,
+        }
+    }
+
+    pub(crate) fn malformed(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::BAD_REQUEST, "malformed_request", message)
+    }
+
+    /// A parameter that does not fit.
+    pub(crate) fn parameter(name: &str, reason: impl Into<String>) -> ApiError {
+        let parameter = Some(name.to_string());
+        ApiError { parameter, ..ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter", reason) }
+    }
+
+    pub(crate) fn not_found(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::NOT_FOUND, "not_found", message)
+    }
+
+    /// Passes by itself: the caller is told to try again.
+    pub(crate) fn unavailable(code: &'static str, message: impl Into<String>) -> ApiError {
+        ApiError {
+            retry_after_s: Some(RETRY_AFTER_S),
+            ..ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code, message)
+        }
+    }
+
+    pub(crate) fn internal(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", message)
+    }
+
+    /// Fails if a call was done, and what it answered is longer than a response can be.
+    pub(crate) fn check(response: &VoltResponse<'_>) -> Result<(), ApiError> {
+        let text = response.status_text.unwrap_or_default();
+        match response.status {
+            Status::Success => Ok(()),
+            _ => Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "result_too_long", text)),
+        }
+    }
+}
+
+impl From<Failure> for ApiError {
+    fn from(failure: Failure) -> ApiError {
+        let Failure { kind, parameter, text } = failure;
+        let parameter = parameter.map(|parameter| parameter.name);
+        let (status, code) = match kind {
+            FailureKind::Aborted => (StatusCode::CONFLICT, "aborted"),
+            FailureKind::Parameter => (StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter"),
+            FailureKind::Constraint => (StatusCode::CONFLICT, "constraint_violation"),
+            FailureKind::Statement | FailureKind::Interrupted => (StatusCode::CONFLICT, "refused"),
+            FailureKind::OutcomeUnknown => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
+            FailureKind::Internal => return ApiError::internal(text),
+            FailureKind::NoSpace => return ApiError::unavailable("writes_refused", text),
+            FailureKind::Unavailable => return ApiError::unavailable("unavailable", text),
+            FailureKind::KeyReused => {
+                let error = ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "idempotency_key_reused", text);
+                return ApiError { parameter: Some("Idempotency-Key".to_string()), ..error };
+            }
+        };
+        ApiError { parameter, ..ApiError::new(status, code, text) }
+    }
+}
+
+impl From<OutOfMemory> for ApiError {
+    fn from(error: OutOfMemory) -> ApiError {
+        match error {
+            OutOfMemory::Busy { .. } => ApiError::unavailable("busy", error.to_string()),
+            OutOfMemory::TooLarge { .. } => {
+                ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "too_large", error.to_string())
+            }
+        }
+    }
+}
+
+impl From<PermissionDenied> for ApiError {
+    fn from(denial: PermissionDenied) -> ApiError {
+        ApiError::new(StatusCode::FORBIDDEN, "forbidden", denial.to_string())
+    }
+}
+
+impl From<LoginError> for ApiError {
+    fn from(refusal: LoginError) -> ApiError {
+        let text = refusal.to_string();
+        match refusal {
+            LoginError::Credentials => ApiError::new(StatusCode::UNAUTHORIZED, "login_refused", text),
+            LoginError::Other(_) => ApiError::new(StatusCode::UNAUTHORIZED, "login_required", text),
+            LoginError::LockedOut(left) => ApiError {
+                retry_after_s: Some(left.as_secs() + 1),
+                ..ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too_many_attempts", text)
+            },
+        }
+    }
+}
+
+impl From<AccountsError> for ApiError {
+    fn from(refusal: AccountsError) -> ApiError {
+        match refusal {
+            AccountsError::Invalid(field, reason) => ApiError::parameter(field, reason),
+            AccountsError::Unknown(text) => ApiError::not_found(text),
+            AccountsError::Conflict(text) => ApiError::new(StatusCode::CONFLICT, "refused", text),
+        }
+    }
+}
+
+impl From<ChangeError> for ApiError {
+    fn from(error: ChangeError) -> ApiError {
+        match error {
+            ChangeError::Refused(refusal) => refusal.into(),
+            ChangeError::Revoked(denial) => denial.into(),
+            ChangeError::Call(error) => error.into(),
+        }
+    }
+}
+
+impl From<CallError> for ApiError {
+    fn from(error: CallError) -> ApiError {
+        match error {
+            CallError::Refused(refusal) => refusal.into(),
+            CallError::Failed(failure) => failure.into(),
+        }
+    }
+}
+
+impl From<AdmissionError> for ApiError {
+    fn from(refusal: AdmissionError) -> ApiError {
+        let text = refusal.to_string();
+        match refusal {
+            AdmissionError::UnknownProcedure { name, hint } => {
+                let text = match name.starts_with('@') {
+                    true => format!(
+                        "{name} is not called here: system procedures are at /api/1.0/?Procedure={name}"
+                    ),
+                    false => format!("there is no procedure {name}{hint}"),
+                };
+                ApiError::new(StatusCode::NOT_FOUND, "unknown_procedure", text)
+            }
+            AdmissionError::DeclaredOnly(text) => {
+                ApiError::new(StatusCode::NOT_FOUND, "unknown_procedure", text)
+            }
+            AdmissionError::Parameter(ParameterError::Value { name, reason, .. }) => {
+                ApiError::parameter(&name, reason)
+            }
+            AdmissionError::Parameter(_) => {
+                ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter", text)
+            }
+            AdmissionError::NeedsDestination(name) => {
+                let text = format!("{name} runs in the partition that is named: add ?partition=N");
+                ApiError::parameter("partition", text)
+            }
+            AdmissionError::NoSuchPartition(_) => ApiError::parameter("partition", text),
+            AdmissionError::WritesRefused(reason) => {
+                ApiError::unavailable("writes_refused", format!("writes are refused for now: {reason}"))
+            }
+            AdmissionError::NoLeader(_) => ApiError::unavailable("unavailable", text),
+            AdmissionError::Busy => ApiError::unavailable("busy", text),
+            AdmissionError::Stopping => ApiError::unavailable("stopping", text),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Body<'a> {
+    error: Details<'a>,
+}
+
+#[derive(Serialize)]
+struct Details<'a> {
+    code: &'a str,
+    message: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parameter: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    line: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    column: Option<u32>,
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let (line, column) = self.position.map(|position| (position.line, position.column)).unzip();
+        let parameter = self.parameter.as_deref();
+        let details = Details { code: self.code, message: &self.message, parameter, line, column };
+        let mut response = (self.status, axum::Json(Body { error: details })).into_response();
+        if let Some(seconds) = self.retry_after_s {
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
+        }
+        response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tollgate_engine::failure::InvalidParameter;
+
+    #[test]
+    fn each_kind_of_failure_has_its_status_and_code() {
+        let check = |failure: Failure, expected: (u16, &str, &str, Option<&str>)| {
+            let error = ApiError::from(failure);
+            let shown =
+                (error.status.as_u16(), error.code, error.message.as_str(), error.parameter.as_deref());
+            assert_eq!(shown, expected);
+        };
+        let aborted = Failure::new(FailureKind::Aborted, "no such card");
+        check(aborted, (409, "aborted", "no such card", None));
+        let parameter = Some(InvalidParameter { name: "card_id".to_string(), position: 0 });
+        let wrong = Failure { parameter, ..Failure::new(FailureKind::Parameter, "must not be NULL") };
+        check(wrong, (422, "invalid_parameter", "must not be NULL", Some("card_id")));
+        let text = "CARDS already has a row with this key: PK";
+        check(Failure::new(FailureKind::Constraint, text), (409, "constraint_violation", text, None));
+        let unavailable = Failure::new(FailureKind::Unavailable, "not applied: x");
+        check(unavailable, (503, "unavailable", "not applied: x", None));
+        check(Failure::new(FailureKind::Internal, "panic"), (500, "internal_error", "panic", None));
+    }
+}

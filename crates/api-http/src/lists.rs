@@ -1,0 +1,126 @@
+//! `/api/v1/lists`: the lists that rules ask.
+
+use crate::{
+    HttpContext,
+    arguments::{JsonBody, Options, ok},
+    error::ApiError,
+};
+use axum::{
+    extract::{Extension, Path, State},
+    response::Response,
+};
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use std::sync::Arc;
+use tollgate_node::{calls::system, security::Caller};
+use tollgate_registry::privileges::Permission;
+use tollgate_rules::{
+    Policy,
+    casework::masking,
+    model::{self, iso},
+    runtime::lists::{self, ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
+};
+use tollgate_schema::value::timestamp::parse_moment;
+
+/// The names of all lists.
+pub(crate) async fn names(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
+    let names = system::call(&context.router, Some(0), ListNames {}).await?;
+    ok(&json!({ "lists": names }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Page {
+    /// The last entry of the page before.
+    after: Option<String>,
+    limit: Option<i64>,
+}
+
+/// Entries of one list, in their order.
+pub(crate) async fn entries(
+    State(context): State<Arc<HttpContext>>,
+    Extension(caller): Extension<Caller>,
+    Path(list): Path<String>,
+    Options(page): Options<Page>,
+) -> Result<Response, ApiError> {
+    let limit = page.limit.unwrap_or(1000).clamp(1, ENTRIES_MAX as i64);
+    let wanted = ListRead { list: list.clone(), after: page.after.unwrap_or_default(), limit };
+    let entries = system::call(&context.router, Some(0), wanted).await?;
+    let entries = entries.ok_or_else(|| ApiError::not_found(format!("there is no list {list}")))?;
+    let shown = entries.iter().map(|entry| {
+        json!({
+            "entry": entry.entry,
+            "until": entry.until_us.map(iso),
+            "reason": entry.reason,
+            "author": entry.author,
+            "at": iso(entry.at_us),
+        })
+    });
+    let answer = json!({ "list": list, "entries": shown.collect::<Vec<_>>() });
+    let writes = |policy: &Policy| policy.sources.lists.iter().any(|known| known.name == list);
+    let mask =
+        |answer: &mut Json| masking::mask_entries(context.router.registry().mask_context(), writes, answer);
+    ok(&caller.view_of(mask, answer, "the reasons of a list's entries"))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Change {
+    #[serde(default)]
+    put: Vec<Put>,
+    #[serde(default)]
+    remove: Vec<EntryText>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Put {
+    entry: EntryText,
+    /// A time; without it, for good.
+    until: Option<String>,
+    reason: Option<String>,
+    author: Option<String>,
+}
+
+/// Puts entries on a list and takes others off it.
+pub(crate) async fn change(
+    State(context): State<Arc<HttpContext>>,
+    Path(list): Path<String>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(Change { put, remove }): JsonBody<Change>,
+) -> Result<Response, ApiError> {
+    if put.len() + remove.len() > ENTRIES_MAX {
+        return Err(ApiError::malformed(format!("more than {ENTRIES_MAX} entries at once")));
+    }
+    let registry = context.router.registry();
+    // Reading the list before and after the change would reveal the token of a chosen number.
+    if registry.policies().has_tokens_on(&list)
+        && !put.iter().map(|put| &put.entry).chain(&remove).all(|entry| model::is_token(&entry.0))
+    {
+        caller
+            .require(Permission::Personal, format_args!("send numbers instead of tokens to list {list}"))?;
+    }
+    let stored = lists::entry_form(registry.policies(), &list, context.router.token_key());
+    // An entry may have been put there before the list was matched so.
+    let remove =
+        remove.into_iter().flat_map(|EntryText(entry)| stored(&entry).into_iter().chain([entry])).collect();
+    let entry = |put: Put| -> Result<ListEntry, ApiError> {
+        let until_us = put.until.as_deref().map(|until| {
+            parse_moment(until.trim()).ok_or_else(|| {
+                ApiError::parameter("until", format!("'{until}' is no time: 2026-03-02 10:00:00"))
+            })
+        });
+        Ok(ListEntry {
+            entry: stored(&put.entry.0).map_err(|reason| ApiError::parameter("entry", reason))?,
+            until_us: until_us.transpose()?,
+            reason: put.reason,
+            author: caller.author(put.author),
+            at_us: 0,
+        })
+    };
+    let count = put.len();
+    let put = put.into_iter().map(entry).collect::<Result<Vec<_>, _>>()?;
+    let removed = system::call(&context.router, None, ListChange { list, put, remove }).await?;
+    let changed: Json = json!({ "put": count, "removed": removed });
+    ok(&changed)
+}

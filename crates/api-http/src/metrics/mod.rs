@@ -1,0 +1,325 @@
+//! `GET /metrics`: how the node is, for Prometheus. Names are documented in docs/HTTP.md.
+
+mod exposition;
+mod kafka;
+#[cfg(test)]
+mod tests;
+
+use crate::AdminContext;
+use axum::{
+    extract::State,
+    http::{HeaderName, header},
+};
+use exposition::{Exposition, Family};
+use std::sync::Arc;
+use tollgate_node::{peers::report::ClusterReport, runtime::status_board::PartitionRole};
+use tollgate_services::{
+    backup::continuous::BackupStatus,
+    export::stats::{ExportState, PartitionExportStatus},
+    status::{
+        calls::CallStatus,
+        consumer_lag::ConsumerLag,
+        node_status::{LogStatus, NodeStatus, PortsStatus, ProcessStatus},
+        storage::{StorageStatus, TableStatus},
+    },
+};
+
+pub(crate) async fn show(
+    State(context): State<Arc<AdminContext>>,
+) -> ([(HeaderName, &'static str); 1], String) {
+    let content_type = (header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
+    let lags = kafka::read(&*context.consumer_lag).await;
+    ([content_type], text(&NodeStatus::gather(&context.status), &lags))
+}
+
+fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
+    let mut out = Exposition::default();
+    calls(&mut out, &status.calls);
+    tables(&mut out, &status.storage.tables);
+    replication(&mut out, &status.service.partitions);
+    status.cluster.iter().for_each(|report| cluster(&mut out, report));
+    streams(&mut out, &status.storage);
+    exports(&mut out, &status.exports);
+    kafka::write(&mut out, lags);
+    log(&mut out, &status.log);
+    snapshots(&mut out, status);
+    status.backup.iter().for_each(|status| backup(&mut out, status));
+    if let Some(traces) = status.traces {
+        let mut spans =
+            out.counter("tollgate_spans_total", "Spans that the collector took, or that were dropped.");
+        spans.sample(&[("outcome", "sent")], traces.sent);
+        spans.sample(&[("outcome", "dropped")], traces.dropped);
+    }
+    out.gauge("tollgate_deciding", "1 while decisions are being made for this node's clients.")
+        .value(u8::from(status.service.outage.is_none()));
+    out.counter("tollgate_stderr_dropped_lines_total", "Log lines that could not be written to stderr.")
+        .value(status.process.dropped_log_lines);
+    limits(&mut out, &status.ports);
+    security(&mut out, &status.security);
+    out.gauge("tollgate_writes_refused", "1 while writes are refused to save memory or disk.")
+        .value(u8::from(status.service.writes_refused.is_some()));
+    out.gauge(
+        "tollgate_clock_jump_seconds",
+        "System time minus node time. Expiry is suspended unless it is 0.",
+    )
+    .value(status.service.clock.jump_seconds);
+    out.gauge("tollgate_clock_behind_data_seconds", "How far the latest transaction is ahead of node time.")
+        .value(status.service.clock.transactions_ahead_seconds);
+    out.gauge("tollgate_memory_used_bytes", "Memory that counts against the limit; excludes freed memory.")
+        .value(status.process.memory_used_bytes);
+    out.gauge("tollgate_memory_limit_bytes", "Memory of the process above which writes are refused.")
+        .value(status.process.memory_limit_bytes);
+    out.gauge("tollgate_disk_free_bytes", "Free space in the file system of the data directory.")
+        .value(status.machine.disk_free_bytes);
+    request_memory(&mut out, &status.process);
+    process(&mut out, &status.process);
+    let mut build = out.gauge("tollgate_build_info", "The version that runs.");
+    build.sample(&[("version", status.version)], 1);
+    out.into_text()
+}
+
+fn security(out: &mut Exposition, status: &tollgate_node::security::SecurityStatus) {
+    out.gauge("tollgate_login_required", "0 while the node has no user, and everybody may do everything.")
+        .value(u8::from(status.login_required));
+    out.counter("tollgate_logins_refused_total", "Logins that were refused, and requests without one.")
+        .value(status.logins_refused);
+    out.counter("tollgate_denials_total", "Requests that no grant of their users allows.")
+        .value(status.denials);
+    out.gauge("tollgate_audit_events_waiting", "Events that are no rows of the audit trail yet.")
+        .value(status.audit_events_waiting);
+}
+
+fn calls(out: &mut Exposition, status: &CallStatus) {
+    let mut calls =
+        out.counter("tollgate_calls_total", "Calls of each procedure that was called, by outcome.");
+    for procedure in status.procedures.iter().filter(|procedure| procedure.calls() > 0) {
+        let outcomes = [
+            ("committed", procedure.committed),
+            ("aborted", procedure.aborted),
+            ("failed", procedure.failed),
+            ("repeated", procedure.repeated),
+        ];
+        for (outcome, count) in outcomes {
+            calls.sample(&[("procedure", &procedure.name), ("outcome", outcome)], count);
+        }
+    }
+    let mut decisions = out.counter("tollgate_decisions_total", "Decisions of committed calls, by outcome.");
+    let decided = status.decisions;
+    let outcomes = [
+        ("accepted", decided.accepted),
+        ("review", decided.to_review),
+        ("rejected", decided.rejected),
+        ("fraud", decided.blocked),
+    ];
+    outcomes.iter().for_each(|(outcome, count)| decisions.sample(&[("outcome", outcome)], count));
+    let mut hits = out.counter("tollgate_rule_hits_total", "Decisions in which a procedure's rule hit.");
+    for procedure in &status.procedures {
+        for rule in &procedure.rules {
+            hits.sample(&[("procedure", &procedure.name), ("rule", &rule.rule)], rule.hits);
+        }
+    }
+    let latency = &status.latency;
+    let buckets = latency.buckets.iter().map(|bucket| (bucket.up_to_us as f64 / 1e6, bucket.calls));
+    out.histogram(
+        "tollgate_call_duration_seconds",
+        "Time from the socket read of a call to its reply.",
+        &buckets.collect::<Vec<_>>(),
+        latency.calls,
+        latency.sum_us as f64 / 1e6,
+    );
+}
+
+fn tables(out: &mut Exposition, tables: &[TableStatus]) {
+    let mut rows = out.gauge("tollgate_table_rows", "Rows of a table, stream or view.");
+    tables.iter().for_each(|table| rows.sample(&[("table", &table.name)], table.rows));
+    let mut bytes = out.gauge(
+        "tollgate_table_bytes",
+        "Memory that a table, stream or view takes on this node: its rows, their tails, its indexes.",
+    );
+    for table in tables {
+        let kinds = [("rows", table.row_bytes), ("tails", table.tail_bytes), ("indexes", table.index_bytes)];
+        kinds.iter().for_each(|(kind, count)| bytes.sample(&[("table", &table.name), ("kind", kind)], count));
+    }
+    let mut expired = out.counter(
+        "tollgate_ttl_expired_rows_total",
+        "Rows of a table with a TTL that were deleted because their time was over.",
+    );
+    for table in tables {
+        if let Some(expiry) = table.expiry {
+            expired.sample(&[("table", &table.name)], expiry.rows);
+        }
+    }
+}
+
+fn replication(out: &mut Exposition, partitions: &[PartitionRole]) {
+    let labels: Vec<String> = partitions.iter().map(|role| role.partition.to_string()).collect();
+    let each = || labels.iter().map(String::as_str).zip(partitions);
+    let mut leader = out.gauge("tollgate_partition_leader", "1 if this node leads the partition.");
+    each().for_each(|(label, role)| leader.sample(&[("partition", label)], u8::from(role.leads)));
+    let mut applied = out.gauge("tollgate_partition_applied_index", "Log index up to which rows stand.");
+    each().for_each(|(label, role)| applied.sample(&[("partition", label)], role.applied_index));
+}
+
+fn cluster(out: &mut Exposition, report: &ClusterReport) {
+    out.gauge("tollgate_cluster_term", "Raft's term; it grows with each election.").value(report.term);
+    out.gauge("tollgate_cluster_has_leader", "1 if this node knows a leader.")
+        .value(u8::from(report.leader().is_some()));
+    out.gauge("tollgate_cluster_voters", "Members that have a vote.").value(report.voters());
+    out.gauge("tollgate_cluster_caught_up_voters", "Voters that are alive and keep up.")
+        .value(report.caught_up());
+    out.gauge("tollgate_cluster_compared_index", "Log index at which a majority last had this node's rows.")
+        .value(report.compared_index);
+    let warnings = report.nodes.first().map_or(0, |own| own.view.warnings.len());
+    out.gauge("tollgate_cluster_warnings", "Warnings of this node in `cluster status`.").value(warnings);
+}
+
+fn streams(out: &mut Exposition, storage: &StorageStatus) {
+    for (name, help, next) in [
+        ("tollgate_stream_first_offset", "Offset of the oldest row that a stream still holds.", false),
+        ("tollgate_stream_next_offset", "Offset that a stream's next row will get.", true),
+    ] {
+        let mut offsets = out.gauge(name, help);
+        for partition in &storage.partitions {
+            let label = partition.partition.to_string();
+            for stream in &partition.streams {
+                let labels = [("stream", stream.name.as_str()), ("partition", &label)];
+                offsets.sample(&labels, if next { stream.next_offset } else { stream.first_offset });
+            }
+        }
+    }
+}
+
+/// Nothing is shown of a node without exports.
+fn exports(out: &mut Exposition, partition_exports: &[PartitionExportStatus]) {
+    if partition_exports.is_empty() {
+        return;
+    }
+    type Value = fn(&PartitionExportStatus) -> u64;
+    let each = |mut family: Family<'_>, value: Value| {
+        for partition_export in partition_exports {
+            let partition = partition_export.partition.to_string();
+            let labels = [
+                ("export", partition_export.export.as_str()),
+                ("stream", &partition_export.stream),
+                ("partition", &partition),
+            ];
+            family.sample(&labels, value(partition_export));
+        }
+    };
+    let lag =
+        out.gauge("tollgate_export_lag_rows", "Rows of the stream that have not arrived at the target.");
+    each(lag, |partition_export| partition_export.lag_rows);
+    let running = out.gauge("tollgate_export_running", "1 while rows leave, or could; 0 after an error.");
+    each(running, |partition_export| u64::from(partition_export.state == ExportState::Running));
+    let counters: [(&str, &str, Value); 5] = [
+        ("tollgate_export_files_total", "Files that were written to the lake.", |partition_export| {
+            partition_export.lake.as_ref().map_or(0, |lake| lake.files)
+        }),
+        ("tollgate_export_rows_total", "Rows that arrived at the target.", |partition_export| {
+            partition_export.rows
+        }),
+        ("tollgate_export_errors_total", "Errors after which it was tried again.", |partition_export| {
+            partition_export.errors
+        }),
+        ("tollgate_export_dead_letters_total", "Rows that the target refused.", |partition_export| {
+            partition_export.dead_letters
+        }),
+        (
+            "tollgate_export_lost_rows_total",
+            "Rows that were trimmed before they could leave.",
+            |partition_export| partition_export.lost_rows,
+        ),
+    ];
+    for (name, help, value) in counters {
+        each(out.counter(name, help), value);
+    }
+}
+
+fn log(out: &mut Exposition, log: &LogStatus) {
+    out.gauge("tollgate_log_bytes", "Bytes of records in the log.").value(log.bytes);
+    out.gauge("tollgate_log_segments", "Segments of the log that hold records.").value(log.segments);
+    out.counter("tollgate_log_records_total", "Records appended since the log began.").value(log.records);
+    out.counter("tollgate_log_syncs_total", "Writes of the log that were synced.").value(log.syncs);
+    out.counter("tollgate_log_sync_seconds_total", "Time in write and sync of the log.")
+        .value(log.sync_us as f64 / 1e6);
+}
+
+fn snapshots(out: &mut Exposition, status: &NodeStatus) {
+    let snapshots = &status.snapshots;
+    out.counter("tollgate_snapshots_total", "Snapshots of all partitions taken.").value(snapshots.taken);
+    out.counter("tollgate_snapshots_failed_total", "Snapshots that failed.").value(snapshots.failed);
+    out.gauge("tollgate_snapshot_running", "1 while a snapshot is being taken.")
+        .value(u8::from(snapshots.running));
+    out.gauge("tollgate_snapshot_last_bytes", "Size of the last snapshot.").value(snapshots.last_bytes);
+    out.gauge("tollgate_snapshot_last_duration_seconds", "How long the last snapshot took.")
+        .value(snapshots.last_ms as f64 / 1e3);
+    out.gauge(
+        "tollgate_snapshot_last_timestamp_seconds",
+        "When the last snapshot was taken; 0: not since the start.",
+    )
+    .value(snapshots.last_at_ms as f64 / 1e3);
+    let recovery = &status.recovery;
+    out.gauge("tollgate_recovery_seconds", "How long recovery took at the start.")
+        .value(recovery.ms as f64 / 1e3);
+    out.gauge("tollgate_recovery_blocks", "Log index up to which recovery went, over all partitions.")
+        .value(recovery.blocks);
+    out.gauge(
+        "tollgate_recovery_snapshots_refused",
+        "Snapshots that were damaged and passed over at the start.",
+    )
+    .value(recovery.snapshots_refused);
+}
+
+fn backup(out: &mut Exposition, backup: &BackupStatus) {
+    out.gauge(
+        "tollgate_backup_last_success_timestamp_seconds",
+        "All that was answered by then is in the backup; 0: this node has made none since it leads.",
+    )
+    .value(backup.last_success_us as f64 / 1e6);
+    out.gauge("tollgate_backup_failing", "1 while backups cannot be made, or old ones not removed.")
+        .value(u8::from(backup.error.is_some() || backup.pruning_error.is_some()));
+    out.counter("tollgate_backup_failures_total", "Attempts at a backup that failed.").value(backup.failures);
+    out.counter("tollgate_backup_written_bytes_total", "Bytes of the log and of snapshots that were copied.")
+        .value(backup.written_bytes);
+}
+
+fn limits(out: &mut Exposition, ports: &PortsStatus) {
+    let mut connections = out.gauge("tollgate_connections", "Open connections, by protocol.");
+    for port in ports.all() {
+        connections.sample(&[("protocol", port.protocol)], port.connections);
+    }
+    let mut refused = out
+        .counter("tollgate_connections_refused_total", "Connections that were turned away or cut, and why.");
+    for port in ports.all() {
+        for of_reason in &port.refused {
+            let labels = [("protocol", port.protocol), ("reason", of_reason.reason)];
+            refused.sample(&labels, of_reason.connections);
+        }
+    }
+    out.gauge("tollgate_connections_max", "Connections of each protocol that are let in.")
+        .value(ports.volt.connections_max);
+}
+
+fn request_memory(out: &mut Exposition, process: &ProcessStatus) {
+    out.gauge("tollgate_request_memory_bytes", "Memory reserved by requests and responses.")
+        .value(process.request_memory_bytes);
+    out.gauge("tollgate_request_memory_limit_bytes", "Current capacity of the request memory pool.")
+        .value(process.request_memory_limit_bytes);
+    out.counter("tollgate_request_memory_rejections_total", "Reservations that the pool rejected.")
+        .value(process.request_memory_rejections);
+}
+
+/// What every process tells of itself, under the names that Prometheus' client libraries use.
+fn process(out: &mut Exposition, process: &ProcessStatus) {
+    out.gauge("process_resident_memory_bytes", "Resident memory size in bytes.")
+        .value(process.resident_bytes);
+    out.gauge("process_start_time_seconds", "Start time of the process since unix epoch in seconds.")
+        .value(process.started_ms as f64 / 1e3);
+    if let Some(cpu_ms) = process.cpu_ms {
+        out.counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.")
+            .value(cpu_ms as f64 / 1e3);
+    }
+    if let Some(open_files) = process.open_files {
+        out.gauge("process_open_fds", "Number of open file descriptors.").value(open_files);
+    }
+}

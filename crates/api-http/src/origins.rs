@@ -1,0 +1,315 @@
+//! Which web pages may use this port. A browser sends requests for any page that it shows, to any address it
+//! can reach: this machine, the network behind its firewall. So a page is let in only if it came from this
+//! node; programs are no pages, and are let in.
+//!
+//! - `Host` has to be this node's: else a page's own name may have been made to lead here (DNS rebinding),
+//!   and the browser takes this node for the page's.
+//! - `Sec-Fetch-Site` or `Origin` says whose page asks. Browsers send one of them with whatever a page can
+//!   change something by; programs send neither.
+//! - A body has to be JSON by its type: a form of an old browser, which sends neither, can't say so. Only
+//!   VoltDB's interface takes forms, as its clients send them. What comes with a GET changes nothing
+//!   anywhere. Policies also take the types of the banks' messages.
+//!
+//! It never knows: what a request asks for.
+
+use crate::{error::ApiError, schemas, volt_json};
+use axum::{
+    extract::Request,
+    http::{
+        HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header, request::Parts, uri::Authority,
+    },
+    response::{IntoResponse, Response},
+};
+use std::net::IpAddr;
+use tollgate_config::Config;
+use tollgate_rules::model::is_server_path;
+
+const SEC_FETCH_SITE: &str = "sec-fetch-site";
+const SEC_FETCH_DEST: &str = "sec-fetch-dest";
+static CORP: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
+
+/// What the configuration says of them.
+pub(crate) struct OriginPolicy {
+    /// Of this node, in lower case.
+    names: Vec<String>,
+    jsonp: bool,
+}
+
+/// Answers only whom it may, and tells browsers to keep the answer from other pages.
+pub(crate) async fn guard<F: Future<Output = Response>>(
+    pages: &OriginPolicy,
+    request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
+    let (parts, body) = request.into_parts();
+    let is_shared = pages.is_shared(&parts);
+    let mut response = match pages.judge(&parts) {
+        Err(error) if schemas::is_at(parts.uri.path()) => schemas::refusal(&error),
+        Err(error) => error.into_response(),
+        Ok(()) => next(Request::from_parts(parts, body)).await,
+    };
+    for (name, value) in headers(is_shared) {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// What every answer tells browsers. `is_shared`: any page may have it.
+fn headers(is_shared: bool) -> [(HeaderName, &'static str); 3] {
+    [
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::X_FRAME_OPTIONS, "DENY"),
+        (CORP.clone(), if is_shared { "cross-origin" } else { "same-origin" }),
+    ]
+}
+
+impl OriginPolicy {
+    pub(crate) fn new(config: &Config) -> OriginPolicy {
+        let names = config.listen.names.iter().chain([&config.cluster.host]).filter(|name| !name.is_empty());
+        let names = names.map(|name| plain(name)).collect();
+        OriginPolicy { names, jsonp: config.http.jsonp }
+    }
+
+    fn judge(&self, request: &Parts) -> Result<(), ApiError> {
+        self.check_host(&request.headers)?;
+        if !self.is_shared(request) {
+            check_page(request)?;
+        }
+        check_type(request)
+    }
+
+    fn check_host(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        for host in headers.get_all(header::HOST) {
+            let text = host.to_str().unwrap_or_default();
+            if !text.parse::<Authority>().is_ok_and(|host| self.is_own(host.host())) {
+                let text = format!(
+                    "Host is {text:?}, which is none of this node's names: ask by its address, or add the name to \
+                     listen.names in the configuration"
+                );
+                let error = ApiError::new(StatusCode::MISDIRECTED_REQUEST, "unknown_host", text);
+                return Err(ApiError { parameter: Some("Host".to_string()), ..error });
+            }
+        }
+        Ok(())
+    }
+
+    fn is_own(&self, host: &str) -> bool {
+        let address = host.trim_start_matches('[').trim_end_matches(']');
+        let is_named = |name: String| name == "localhost" || self.names.contains(&name);
+        address.parse::<IpAddr>().is_ok() || is_named(plain(host))
+    }
+
+    /// Whether any page may have the answer: what `jsonp` is for.
+    fn is_shared(&self, request: &Parts) -> bool {
+        let query = request.uri.query().unwrap_or_default().as_bytes();
+        self.jsonp
+            && request.method == Method::GET
+            && volt_json::is_at(request.uri.path())
+            && form_urlencoded::parse(query).any(|(name, _)| name == "jsonp")
+    }
+}
+
+/// A host's name as it is compared.
+fn plain(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
+}
+
+fn check_page(request: &Parts) -> Result<(), ApiError> {
+    let text = |name: &str| Some(request.headers.get(name)?.to_str().unwrap_or_default());
+    let origin = text("origin");
+    let is_let_in = match (text(SEC_FETCH_SITE), origin) {
+        // `none`: no page asks, but somebody who typed the address.
+        (Some("same-origin" | "none"), _) | (None, None) => true,
+        // Following a link from another page, which can't see what is there.
+        (Some(_), _) => {
+            is_read(&request.method)
+                && text(SEC_FETCH_DEST) == Some("document")
+                && is_link_target(request.uri.path())
+        }
+        (None, Some(origin)) => text("host").is_some_and(|host| is_origin(origin, host)),
+    };
+    if is_let_in {
+        return Ok(());
+    }
+    let whose = origin.map_or("another site".to_string(), |origin| format!("{origin:?}"));
+    let text = format!(
+        "a web page of {whose} asks, and only pages that come from this node may: open them by its own address, or \
+         have a program ask"
+    );
+    Err(ApiError::new(StatusCode::FORBIDDEN, "foreign_page", text))
+}
+
+/// Returns whether another site may link to a path. Browsers attach credentials to links, so only paths that
+/// do no work on the user's behalf qualify.
+fn is_link_target(path: &str) -> bool {
+    matches!(path, "/" | "/console" | "/openapi.json" | "/api/v1/health")
+        || path.starts_with("/console/")
+        || path.starts_with("/api/v1/session/oidc")
+}
+
+/// Whether an origin, `scheme://host[:port]`, is the host that is asked.
+fn is_origin(origin: &str, host: &str) -> bool {
+    let Ok(origin) = origin.parse::<Uri>() else { return false };
+    let port = if origin.scheme_str() == Some("https") { ":443" } else { ":80" };
+    let asked = host.strip_suffix(port).unwrap_or(host);
+    origin.authority().is_some_and(|own| own.as_str().eq_ignore_ascii_case(asked))
+}
+
+fn is_read(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
+}
+
+fn check_type(request: &Parts) -> Result<(), ApiError> {
+    let (headers, path) = (&request.headers, request.uri.path());
+    if is_read(&request.method) || volt_json::is_at(path) {
+        return Ok(());
+    }
+    let is_taken = |value: &HeaderValue| {
+        let kind = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default().trim();
+        let kind = kind.to_ascii_lowercase();
+        // No form can have these types either.
+        let is_message = ["application/octet-stream", "application/xml", "text/xml"].contains(&kind.as_str());
+        (is_message && !is_server_path(path))
+            || kind == "application/json"
+            || (kind.starts_with("application/") && kind.ends_with("+json"))
+    };
+    let length = headers.get(header::CONTENT_LENGTH);
+    let is_empty =
+        length.is_none_or(|length| length == "0") && !headers.contains_key(header::TRANSFER_ENCODING);
+    let is_let_in = match headers.get(header::CONTENT_TYPE) {
+        Some(kind) => is_taken(kind),
+        None => is_empty,
+    };
+    if is_let_in {
+        return Ok(());
+    }
+    let text = match is_server_path(path) {
+        true => "a body must be JSON and say so: add the header Content-Type: application/json",
+        false => "add the header Content-Type: application/json, application/xml or application/octet-stream",
+    };
+    let error = ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", text);
+    Err(ApiError { parameter: Some("Content-Type".to_string()), ..error })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The status that a request is refused with; 200 if it is let in.
+    #[track_caller]
+    fn judged(pages: &OriginPolicy, request: &str, headers: &[(&str, &str)]) -> u16 {
+        let (method, path) = request.split_once(' ').expect("a method and a path");
+        let mut request = axum::http::Request::builder().method(method).uri(path);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let (parts, ()) = request.body(()).expect("a request").into_parts();
+        pages.judge(&parts).map_or_else(|error| error.status.as_u16(), |()| 200)
+    }
+
+    fn pages(jsonp: bool) -> OriginPolicy {
+        OriginPolicy { names: vec!["risk-1.example".to_string()], jsonp }
+    }
+
+    const HEALTH: &str = "GET /api/v1/health";
+    const CALL: &str = "POST /api/v1/procedures/Pay";
+    const HOST: (&str, &str) = ("host", "127.0.0.1:8080");
+
+    #[test]
+    fn a_node_answers_to_its_addresses_and_names() {
+        let own = [
+            "127.0.0.1:8080",
+            "10.1.2.3",
+            "[::1]:8080",
+            "localhost:8080",
+            "LocalHost",
+            "risk-1.example:80",
+            "Risk-1.Example.",
+        ];
+        for host in own {
+            assert_eq!(judged(&pages(false), HEALTH, &[("host", host)]), 200, "{host}");
+        }
+        for host in
+            ["evil.example:8080", "localhost.evil.example", "127.0.0.1.evil.example", "", "a b", "[x]"]
+        {
+            assert_eq!(judged(&pages(false), HEALTH, &[("host", host)]), 421, "{host}");
+        }
+        assert_eq!(judged(&pages(false), HEALTH, &[HOST, ("host", "evil.example")]), 421);
+        assert_eq!(judged(&pages(false), HEALTH, &[]), 200, "HTTP/1.0, which no browser speaks");
+    }
+
+    #[test]
+    fn only_its_own_pages_may_ask() {
+        let origin = |scheme: &str, rest: &str| format!("{scheme}://{rest}");
+        let own = origin("http", "127.0.0.1:8080");
+        let others = [
+            origin("http", "evil.example"),
+            origin("http", "127.0.0.1:9000"),
+            origin("http", "127.0.0.1"),
+            "null".to_string(),
+            String::new(),
+        ];
+        let json = ("content-type", "application/json");
+        for request in
+            [HEALTH, CALL, "GET /metrics", "GET /api/2.0/", "GET /subjects", "GET /nothing", "OPTIONS /"]
+        {
+            assert_eq!(judged(&pages(false), request, &[HOST, json]), 200, "a program");
+            assert_eq!(judged(&pages(false), request, &[HOST, json, ("origin", &own)]), 200);
+            for other in &others {
+                assert_eq!(judged(&pages(false), request, &[HOST, json, ("origin", other)]), 403, "{other}");
+            }
+            for (site, status) in
+                [("same-origin", 200), ("none", 200), ("same-site", 403), ("cross-site", 403)]
+            {
+                assert_eq!(judged(&pages(false), request, &[HOST, json, (SEC_FETCH_SITE, site)]), status);
+            }
+        }
+        let https = origin("https", "risk-1.example");
+        let host = ("host", "risk-1.example");
+        assert_eq!(
+            judged(&pages(false), HEALTH, &[host, ("origin", &https)]),
+            200,
+            "behind a proxy with TLS"
+        );
+    }
+
+    #[test]
+    fn a_link_leads_here_but_no_frame_and_no_form() {
+        let from = |dest| [HOST, (SEC_FETCH_SITE, "cross-site"), (SEC_FETCH_DEST, dest)];
+        assert_eq!(judged(&pages(false), HEALTH, &from("document")), 200);
+        assert_eq!(judged(&pages(false), HEALTH, &from("iframe")), 403);
+        assert_eq!(judged(&pages(false), CALL, &from("document")), 403);
+    }
+
+    #[test]
+    fn a_body_is_json_and_says_so() {
+        let with = |request, kind, length| {
+            judged(&pages(false), request, &[HOST, ("content-type", kind), ("content-length", length)])
+        };
+        assert_eq!(with(CALL, "Application/JSON; charset=utf-8", "2"), 200);
+        assert_eq!(with("PUT /config", "application/vnd.schemaregistry.v1+json", "2"), 200);
+        for kind in ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data; a=+json", ""] {
+            assert_eq!(with(CALL, kind, "2"), 415, "{kind}");
+            assert_eq!(
+                with("POST /api/v1/admin/snapshot", kind, "0"),
+                415,
+                "an empty form of an old browser"
+            );
+            assert_eq!(with("POST /api/1.0/", kind, "2"), 200, "VoltDB's clients send forms");
+        }
+        assert_eq!(judged(&pages(false), CALL, &[HOST, ("content-length", "2")]), 415);
+        assert_eq!(judged(&pages(false), CALL, &[HOST, ("transfer-encoding", "chunked")]), 415);
+        assert_eq!(judged(&pages(false), "DELETE /subjects/x", &[HOST]), 200, "there is no body");
+    }
+
+    #[test]
+    fn jsonp_is_for_every_page_if_the_configuration_says_so() {
+        let script = [HOST, (SEC_FETCH_SITE, "cross-site"), (SEC_FETCH_DEST, "script")];
+        let read = "GET /api/1.0/?Procedure=P&jsonp=f";
+        assert_eq!((judged(&pages(false), read, &script), judged(&pages(true), read, &script)), (403, 200));
+        for other in ["GET /api/1.0/?Procedure=P", "POST /api/1.0/?jsonp=f", "GET /metrics?jsonp=f"] {
+            assert_eq!(judged(&pages(true), other, &script), 403, "{other}");
+        }
+        assert_eq!(judged(&pages(true), read, &[("host", "evil.example")]), 421);
+    }
+}

@@ -1,0 +1,333 @@
+//! The parameters of a call, from JSON to a parameter set: in order or by name, each converted to its
+//! declared type here, so that what does not fit is told with its name before anything runs.
+
+use crate::error::ApiError;
+use serde::{
+    Deserialize, Deserializer,
+    de::{MapAccess, Visitor},
+};
+use serde_json::value::RawValue;
+use std::fmt;
+use tollgate_procedures::{Procedure, json, parameter::Parameter};
+use tollgate_rules::{Policy, formats::tokens};
+use tollgate_schema::{codec::ParamWriter, suggest::did_you_mean, value::Value};
+
+/// The body of a call.
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields)]
+struct Body<'a> {
+    #[serde(borrow, default)]
+    parameters: Option<&'a RawValue>,
+}
+
+/// Parameters as they were given, their values still text.
+#[derive(Debug)]
+pub(crate) enum RawParameters<'a> {
+    InOrder(Vec<&'a RawValue>),
+    ByName(Vec<(String, &'a RawValue)>),
+}
+
+impl<'a> RawParameters<'a> {
+    /// Reads a body: `{"parameters": [...]}` or `{"parameters": {...}}`. An empty body gives no parameters.
+    pub(crate) fn of_body(body: &'a [u8]) -> Result<RawParameters<'a>, ApiError> {
+        if body.trim_ascii().is_empty() {
+            return Ok(RawParameters::InOrder(Vec::new()));
+        }
+        if !body.trim_ascii_start().starts_with(b"{") {
+            return Err(ApiError::malformed("the body must be an object with \"parameters\""));
+        }
+        let body: Body<'a> = serde_json::from_slice(body).map_err(malformed)?;
+        RawParameters::of_json(body.parameters.map_or("[]", RawValue::get))
+    }
+
+    /// Reads an array or an object.
+    pub(crate) fn of_json(text: &'a str) -> Result<RawParameters<'a>, ApiError> {
+        match text.trim_start().as_bytes().first() {
+            Some(b'[') => serde_json::from_str(text).map(RawParameters::InOrder).map_err(malformed),
+            Some(b'{') => {
+                let Members(members) = serde_json::from_str(text).map_err(malformed)?;
+                Ok(RawParameters::ByName(members))
+            }
+            _ => Err(ApiError::malformed("\"parameters\" must be an array, or an object by name")),
+        }
+    }
+
+    /// The values of an array, each of the type that its JSON suggests: for procedures that declare none.
+    pub(crate) fn untyped(&self) -> Result<Vec<Value>, ApiError> {
+        let RawParameters::InOrder(given) = self else {
+            return Err(ApiError::malformed("this procedure's parameters have no names: give an array"));
+        };
+        if given.len() > usize::from(u8::MAX) {
+            return Err(ApiError::malformed("this procedure does not take so many parameters"));
+        }
+        let values = given.iter().enumerate().map(|(n, raw)| {
+            json::value_like(raw.get(), "a parameter")
+                .map_err(|reason| ApiError::parameter(&format!("#{n}"), reason))
+        });
+        values.collect()
+    }
+
+    /// Appends the parameter set that the procedure takes.
+    pub(crate) fn write(
+        &self,
+        procedure: &Procedure,
+        policy: Option<&Policy>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ApiError> {
+        self.write_values(procedure, out).map_err(|error| match policy {
+            Some(policy) => ApiError { message: tokens::masked(&policy.event, error.message), ..error },
+            None => error,
+        })
+    }
+
+    fn write_values(&self, procedure: &Procedure, out: &mut Vec<u8>) -> Result<(), ApiError> {
+        let values = match self {
+            RawParameters::InOrder(given) => in_order(procedure, given)?,
+            RawParameters::ByName(given) => by_name(procedure, given)?,
+        };
+        let mut writer = ParamWriter::new(out);
+        for (parameter, raw) in procedure.parameters.iter().zip(values) {
+            let value = match raw {
+                None if parameter.omittable => {
+                    writer.put_omitted();
+                    continue;
+                }
+                None => Value::Null,
+                Some(raw) => json::value_of(raw.get(), parameter.column_type)
+                    .map_err(|reason| ApiError::parameter(&parameter.name, reason))?,
+            };
+            if value == Value::Null && !parameter.nullable {
+                return Err(ApiError::parameter(&parameter.name, "must not be null"));
+            }
+            writer.put_value(&value);
+        }
+        writer.finish();
+        Ok(())
+    }
+}
+
+fn malformed(error: serde_json::Error) -> ApiError {
+    ApiError::malformed(format!("the body is not the JSON that was expected: {error}"))
+}
+
+fn in_order<'a>(
+    procedure: &Procedure,
+    given: &[&'a RawValue],
+) -> Result<Vec<Option<&'a RawValue>>, ApiError> {
+    let expected = &procedure.parameters;
+    // Whether the last ones may be left out is for the procedure to say, as on the Volt port.
+    if let Some(missing) = expected.iter().skip(given.len()).find(|parameter| !parameter.omittable) {
+        let reason = format!("is missing: {} takes {} parameters", procedure.name, expected.len());
+        return Err(ApiError::parameter(&missing.name, reason));
+    }
+    if given.len() > expected.len() {
+        let reason = format!("{} takes {} parameters", procedure.name, expected.len());
+        return Err(ApiError::parameter(&format!("#{}", expected.len()), reason));
+    }
+    Ok(given.iter().map(|raw| Some(*raw)).collect())
+}
+
+fn by_name<'a>(
+    procedure: &Procedure,
+    given: &[(String, &'a RawValue)],
+) -> Result<Vec<Option<&'a RawValue>>, ApiError> {
+    let mut values: Vec<Option<&'a RawValue>> = vec![None; procedure.parameters.len()];
+    for (name, raw) in given {
+        let place = procedure.parameters.iter().position(|p| p.name.eq_ignore_ascii_case(name));
+        let Some(place) = place else {
+            let names = Vec::from_iter(procedure.parameters.iter().map(|p| p.name.as_str()));
+            let hint = match did_you_mean(name, names.iter().copied()) {
+                hint if hint.is_empty() && !names.is_empty() => format!("; it takes {}", names.join(", ")),
+                hint => hint,
+            };
+            let reason = format!("{} has no such parameter{hint}", procedure.name);
+            return Err(ApiError::parameter(name, reason));
+        };
+        if values[place].replace(raw).is_some() {
+            return Err(ApiError::parameter(name, "is given twice"));
+        }
+    }
+    for (parameter, value) in procedure.parameters.iter().zip(&values) {
+        if value.is_none() && !may_be_left_out(parameter) {
+            return Err(ApiError::parameter(&parameter.name, "is missing"));
+        }
+    }
+    Ok(values)
+}
+
+/// What is left out is NULL, where that is allowed; a table's own procedure knows better what it means.
+pub(crate) fn may_be_left_out(parameter: &Parameter) -> bool {
+    parameter.nullable || parameter.omittable
+}
+
+/// An object's members in their order, with those that are given twice.
+struct Members<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'de> Deserialize<'de> for Members<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Members<'de>, D::Error> {
+        struct Reader;
+        impl<'de> Visitor<'de> for Reader {
+            type Value = Members<'de>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object of parameters by name")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members<'de>, A::Error> {
+                let mut members = Vec::new();
+                while let Some(member) = map.next_entry()? {
+                    members.push(member);
+                }
+                Ok(Members(members))
+            }
+        }
+        deserializer.deserialize_map(Reader)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use tollgate_procedures::{Abort, Tx, parameter::Timestamp};
+    use tollgate_registry::Registry;
+    use tollgate_schema::{
+        codec::{ParamReader, RawParam},
+        value::Decimal,
+    };
+
+    type Everything = (i64, i8, Decimal, Timestamp, String, Option<Vec<u8>>, Option<f64>);
+
+    fn procedure() -> Procedure {
+        #[allow(clippy::too_many_arguments, reason = "one parameter of each type")]
+        fn everything(
+            _: &mut Tx<'_>,
+            _: i64,
+            _: i8,
+            _: Decimal,
+            _: Timestamp,
+            _: String,
+            _: Option<Vec<u8>>,
+            _: Option<f64>,
+        ) -> Result<i64, Abort> {
+            Ok(0)
+        }
+        let names = ["id", "tiny", "amount", "at", "text", "bytes", "ratio"];
+        Procedure::single::<Everything, _, 7>("Everything", names, everything)
+    }
+
+    fn written(json: &str) -> Result<Vec<Value>, ApiError> {
+        let mut out = Vec::new();
+        RawParameters::of_body(json.as_bytes())?.write(&procedure(), None, &mut out)?;
+        let reader = ParamReader::new(&out).unwrap();
+        Ok(reader.map(|param| param.unwrap().to_value().unwrap()).collect())
+    }
+
+    fn refused(json: &str) -> (u16, String, String) {
+        let error = written(json).unwrap_err();
+        (error.status.as_u16(), error.parameter.unwrap_or_default(), error.message)
+    }
+
+    #[test]
+    fn in_order_and_by_name() {
+        let expected = vec![
+            Value::BigInt(9_007_199_254_740_993),
+            Value::TinyInt(-1),
+            Value::Decimal("0.1".parse().unwrap()),
+            Value::Timestamp(1_500_000),
+            Value::Varchar("é\n".to_string()),
+            Value::Varbinary(vec![0xC0, 0xFF]),
+            Value::Null,
+        ];
+        let in_order = r#"{"parameters":
+            [9007199254740993, -1, 0.1, "1970-01-01T00:00:01.5Z", "\u00e9\n", "c0FF", null]}"#;
+        assert_eq!(written(in_order), Ok(expected.clone()));
+        let by_name = r#"{"parameters": {"ID": "9007199254740993", "tiny": -1.0, "Amount": "0.1",
+            "at": 1500000, "text": "é\n", "bytes": "C0FF"}}"#;
+        assert_eq!(written(by_name), Ok(expected));
+        let truth = written(r#"{"parameters": [1, true, 0, 0, "", null, null]}"#).unwrap();
+        assert_eq!(truth[1], Value::TinyInt(1));
+    }
+
+    #[test]
+    fn what_does_not_fit_is_named() {
+        let check = |json: &str, status: u16, parameter: &str, message: &str| {
+            let expected = (status, parameter.to_string(), message.to_string());
+            assert_eq!(refused(json), expected, "{json}");
+        };
+        let fine = r#"1, 2, "3", 4, "5", null, 7"#;
+        check(&format!(r#"{{"parameters": [{fine}, 8]}}"#), 422, "#7", "Everything takes 7 parameters");
+        check(r#"{"parameters": [1]}"#, 422, "tiny", "is missing: Everything takes 7 parameters");
+        check("", 422, "id", "is missing: Everything takes 7 parameters");
+        let unknown = "Everything has no such parameter; it takes id, tiny, amount, at, text, bytes, ratio";
+        check(r#"{"parameters": {"id": 1, "x": 1}}"#, 422, "x", unknown);
+        check(
+            r#"{"parameters": {"tinny": 1}}"#,
+            422,
+            "tinny",
+            "Everything has no such parameter; did you mean tiny?",
+        );
+        check(r#"{"parameters": {"id": 1, "ID": 1}}"#, 422, "ID", "is given twice");
+        check(r#"{"parameters": {"id": 1}}"#, 422, "tiny", "is missing");
+        check(
+            r#"{"parameters": [1, 128, 0, 0, "", null, null]}"#,
+            422,
+            "tiny",
+            "128 is out of range for TINYINT",
+        );
+        check(
+            r#"{"parameters": [1.5, 1, 0, 0, "", null, null]}"#,
+            422,
+            "id",
+            "'1.500000000000' can't be read as BIGINT",
+        );
+        check(r#"{"parameters": [null, 1, 0, 0, "", null, null]}"#, 422, "id", "must not be null");
+        check(r#"{"parameters": [[1], 1, 0, 0, "", null, null]}"#, 422, "id", "an array is not BIGINT");
+        check(r#"{"parameters": [true, 1, 0, 0, "", null, null]}"#, 422, "id", "true is not BIGINT");
+        check(
+            r#"{"parameters": [1, 1, 0, 0, 5, null, null]}"#,
+            422,
+            "text",
+            "5 is a number, not VARCHAR(2048): put it in quotes",
+        );
+    }
+
+    #[test]
+    fn what_is_no_body() {
+        for json in ["{", "[]", "7", r#"{"parameters": 7}"#, r#"{"parms": []}"#, r#"{"parameters": [1,]}"#] {
+            let (status, _, _) = refused(json);
+            assert_eq!(status, 400, "{json}");
+        }
+    }
+
+    #[test]
+    fn what_a_table_s_own_procedure_may_do_without() {
+        let registry = Registry::new();
+        let ddl = "CREATE TABLE t (a INTEGER NOT NULL, b INTEGER DEFAULT 7, c INTEGER NOT NULL, d FLOAT,
+                   PRIMARY KEY (a));
+                   PARTITION TABLE t ON COLUMN a;";
+        let registry = registry.schema("test", ddl, []).unwrap();
+        let omitted = |name: &str, json: &str| {
+            let mut out = Vec::new();
+            let procedure = &registry.get(registry.find(name).unwrap()).procedure;
+            RawParameters::of_json(json).unwrap().write(procedure, None, &mut out)?;
+            let params = ParamReader::new(&out).unwrap();
+            Ok(params.map(|param| param.unwrap() == RawParam::Omitted).collect::<Vec<_>>())
+        };
+        let missing = |name| Err(ApiError::parameter(name, "is missing"));
+        assert_eq!(omitted("T.insert", r#"{"a": 1, "c": 2}"#), Ok(vec![false, true, false, true]));
+        assert_eq!(omitted("T.insert", r#"{"b": 1, "c": 2}"#), missing("a"));
+        assert_eq!(omitted("T.insert", r#"{"a": 1}"#), missing("c"));
+        assert_eq!(omitted("T.upsert", r#"{"a": 1}"#), Ok(vec![false, true, true, true]));
+        assert_eq!(omitted("T.upsert", r#"{"c": 1}"#), missing("a"));
+    }
+
+    proptest! {
+        #[test]
+        fn any_body(text in r#"[{}\[\]",:a-z0-9 .e-]{0,60}|.{0,60}"#) {
+            let _ = written(&text);
+            let _ = written(&format!(r#"{{"parameters": [{text}]}}"#));
+            let _ = written(&format!(r#"{{"parameters": {{{text}}}}}"#));
+        }
+    }
+}

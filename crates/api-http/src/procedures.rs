@@ -1,0 +1,82 @@
+//! `POST /api/v1/procedures/{name}`: calls a procedure.
+
+use crate::{
+    HttpContext, body, budget,
+    call::{self, to_json},
+    error::ApiError,
+    parameters::RawParameters,
+    results::Success,
+};
+use axum::{
+    body::Body,
+    extract::{Extension, Path, Query, State},
+    http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use serde::Deserialize;
+use std::sync::Arc;
+use tollgate_config::limits;
+use tollgate_node::{calls::single::SingleCall, security::Caller};
+
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+pub(crate) const IDEMPOTENT_REPLAYED: &str = "idempotent-replayed";
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Destination {
+    /// For a directed procedure.
+    partition: Option<i32>,
+}
+
+pub(crate) async fn call(
+    State(context): State<Arc<HttpContext>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    destination: Result<Query<Destination>, axum::extract::rejection::QueryRejection>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let Query(destination) = destination.map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
+    let procedure = context.router.admit(&name)?;
+    caller.check_call(&context.router.registry(), procedure)?;
+    let identity = identity(&headers)?;
+    let body = body::read(body).await?;
+    let mut parameters = Vec::with_capacity(body.len() + 16);
+    {
+        let registry = context.router.registry();
+        let registered = registry.get(procedure);
+        RawParameters::of_body(&body)?.write(
+            &registered.procedure,
+            registered.policy.as_deref(),
+            &mut parameters,
+        )?;
+    }
+    budget::set_read_only(context.router.registry().get(procedure).procedure.read_only);
+    let destination = destination.partition;
+    let reply = call::run(&context, SingleCall { procedure, parameters, destination, identity }).await?;
+    let is_repeated = reply.is_repeated;
+    let json = reply.written(|reply| to_json(&Success(&reply.success()?))).await?;
+    let mut response = json_response(StatusCode::OK, json)?;
+    if is_repeated {
+        response.headers_mut().insert(IDEMPOTENT_REPLAYED, HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+/// The idempotency key, if there is one.
+pub(crate) fn identity(headers: &HeaderMap) -> Result<Option<&[u8]>, ApiError> {
+    let Some(value) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
+    let key = value.as_bytes();
+    if key.is_empty() || key.len() > limits::IDENTITY_BYTES_MAX {
+        let text = format!("Idempotency-Key must have 1 to {} bytes", limits::IDENTITY_BYTES_MAX);
+        let error = ApiError::malformed(text);
+        return Err(ApiError { parameter: Some("Idempotency-Key".to_string()), ..error });
+    }
+    Ok(Some(key))
+}
+
+/// A body that is JSON already.
+pub(crate) fn json_response(status: StatusCode, json: Vec<u8>) -> Result<Response, ApiError> {
+    let content_type = (header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    Ok((status, [content_type], json).into_response())
+}

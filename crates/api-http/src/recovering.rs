@@ -1,0 +1,87 @@
+//! What the HTTP port answers while the node recovers: its health says how far recovery is, everything else
+//! is told to wait. It never knows: how a node recovers.
+
+use crate::{error::ApiError, health};
+use axum::{Router, routing::get};
+use hyper::server::conn::http1;
+use hyper_util::{
+    rt::{TokioIo, TokioTimer},
+    service::TowerToHyperService,
+};
+use std::{sync::Arc, time::Duration};
+use tokio::{net::TcpListener, task::JoinSet};
+use tollgate_config::limits;
+use tollgate_node::{ports::client::ServerTls, runtime::recovery_progress::RecoveryProgress};
+use tollgate_sys::tls::Stream;
+
+/// Serves until it is dropped, and closes its connections then.
+pub async fn serve(listener: &TcpListener, tls: Option<Arc<ServerTls>>, progress: Arc<RecoveryProgress>) {
+    let wait =
+        || async { ApiError::unavailable("recovering", "the node recovers its data; please try again") };
+    let router = Router::new().route("/api/v1/health", get(health::show_recovering)).fallback(wait);
+    let service = TowerToHyperService::new(router.with_state(progress));
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            Some(_) = connections.join_next() => continue,
+        };
+        match accepted {
+            Ok((stream, _)) if connections.len() < limits::RECOVERING_CONNECTIONS_MAX => {
+                let (tls, service) = (tls.clone(), service.clone());
+                connections.spawn(async move {
+                    let stream = match tls {
+                        Some(tls) => tls.accept(stream).await.ok()?,
+                        None => Stream::Plain(stream),
+                    };
+                    let served = http1::Builder::new()
+                        .keep_alive(false)
+                        .half_close(true)
+                        .timer(TokioTimer::new())
+                        .header_read_timeout(Duration::from_millis(limits::HTTP_BODY_MAX_MS))
+                        .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
+                        .serve_connection(TokioIo::new(stream), service);
+                    served.await.ok()
+                });
+            }
+            Ok(_) => {}
+            // Out of file descriptors, most likely: it passes when connections end.
+            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpStream,
+    };
+
+    #[tokio::test]
+    async fn health_says_how_far_it_is_and_the_rest_waits() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        let progress = Arc::new(RecoveryProgress::default());
+        progress.found(1000);
+        progress.applied(250);
+        let ask = async |path: &str| {
+            let mut stream = TcpStream::connect(address).await.expect("it listens");
+            let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+            stream.write_all(request.as_bytes()).await.expect("it reads");
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer).await.expect("it answers and closes");
+            answer
+        };
+        let asked = async { (ask("/api/v1/health").await, ask("/metrics").await) };
+        let (health, other) = tokio::select! {
+            () = serve(&listener, None, progress) => unreachable!("it serves until it is dropped"),
+            answers = asked => answers,
+        };
+        assert!(health.starts_with("HTTP/1.1 503"), "{health}");
+        assert!(health.contains(r#""status":"recovering""#), "{health}");
+        assert!(health.contains(r#""recovery":{"applied_bytes":250,"total_bytes":1000}"#), "{health}");
+        assert!(other.starts_with("HTTP/1.1 503") && other.contains("please try again"), "{other}");
+    }
+}

@@ -1,0 +1,34 @@
+//! Which requests get a span: those that call a procedure or a policy. A span has only names that the server
+//! knows, for any other part of a request may be a card's number.
+
+use crate::{HttpContext, policies};
+use axum::{extract::Request, http::StatusCode};
+use tollgate_node::traces::{Attribute, Span, SpanKind, Tracer};
+use tollgate_rules::model::is_server_path;
+
+/// The span of a request, if it is a call and sampled.
+pub(crate) fn begin(context: &HttpContext, tracer: &Tracer, request: &Request) -> Option<Span> {
+    let traceparent = request.headers().get("traceparent").map(|value| value.as_bytes());
+    let mut span = tracer.begin(SpanKind::Server, traceparent)?;
+    let (path, registry) = (request.uri().path(), context.router.registry());
+    let procedure = match path.strip_prefix("/api/v1/procedures/") {
+        Some(name) => Some(registry.find(name)?),
+        None if matches!(path, "/api/1.0/" | "/api/2.0/") => None,
+        None if is_server_path(path) => return None,
+        None => Some(policies::policy_at(context, request.uri()).ok()?.0),
+    };
+    let method = ["POST", "GET"].into_iter().find(|method| request.method() == *method)?;
+    span.name = format!("{method} {path}");
+    let text = |text: &str| Attribute::Text(text.to_string());
+    span.attributes = vec![("http.request.method", text(method)), ("http.route", text(path))];
+    let name = procedure.map(|procedure| text(&registry.get(procedure).procedure.name));
+    span.attributes.extend(name.map(|name| ("db.stored_procedure.name", name)));
+    Some(span)
+}
+
+/// What the caller did wrong is no error of this span.
+pub(crate) fn end(tracer: &Tracer, mut span: Span, status: StatusCode) {
+    span.attributes.push(("http.response.status_code", Attribute::Number(status.as_u16().into())));
+    span.error = status.is_server_error().then(|| status.as_str().to_string());
+    tracer.end(span);
+}

@@ -1,0 +1,384 @@
+//! VoltDB's JSON interface, `/api/1.0/` and `/api/2.0/`: a call as a form, in the query or in the body, its
+//! response as VoltDB writes it. What a procedure answers, failures too, comes with status 200. A GET only
+//! reads: any web page can have a browser send one.
+
+use crate::{
+    HttpContext, access, body, budget,
+    call::{self, Reply, to_json},
+    error::ApiError,
+    parameters::RawParameters,
+    procedures::json_response,
+    results::{ByTable, RowArrays, RowObjects},
+    sql::cancel_on_disconnect,
+};
+use axum::{
+    body::Body,
+    extract::{Extension, RawQuery, State},
+    http::{HeaderValue, StatusCode, header},
+    response::Response,
+    routing::{MethodRouter, get},
+};
+use bytes::Bytes;
+use serde::{Serialize, Serializer, ser::SerializeMap};
+use std::{net::SocketAddr, sync::Arc};
+use tollgate_node::{
+    calls::{
+        CallError,
+        single::SingleCall,
+        volt::{SystemError, admit, write_failure},
+    },
+    security::Caller,
+};
+use tollgate_protocol::volt::{invocation::Invocation, login::PasswordHash};
+use tollgate_schema::codec::{
+    TableReader, code,
+    response::{Response as VoltResponse, Tables},
+    status::Status,
+};
+use tollgate_services::sql::{Cancellation, system_procedures::SystemProcedures};
+
+/// How result tables are written.
+#[derive(Clone, Copy)]
+pub(crate) enum Form {
+    /// 1.0: schema and rows apart.
+    Arrays,
+    /// 2.0: each row an object.
+    Objects,
+}
+
+/// The state of the JSON interface.
+pub(crate) struct VoltJson {
+    pub(crate) context: Arc<HttpContext>,
+    /// The address of the HTTP listener.
+    pub(crate) address: SocketAddr,
+    pub(crate) system: Arc<dyn SystemProcedures>,
+}
+
+pub(crate) fn routes(form: Form) -> MethodRouter<Arc<VoltJson>> {
+    let answer = |may_write| {
+        move |State(api): State<Arc<VoltJson>>, Extension(caller), RawQuery(query): RawQuery, body: Body| async move {
+            answer(&api, caller, form, may_write, query.as_deref().unwrap_or(""), body).await
+        }
+    };
+    get(answer(false)).post(answer(true))
+}
+
+/// Whether a path is one of this interface.
+pub(crate) fn is_at(path: &str) -> bool {
+    matches!(path, "/api/1.0/" | "/api/2.0/")
+}
+
+/// The fields that are looked at. A priority and a time limit are for procedures that run long, which none
+/// here does.
+#[derive(Default)]
+struct Fields {
+    procedure: String,
+    parameters: String,
+    callback: Option<String>,
+    user: Option<String>,
+    password: Option<PasswordHash>,
+}
+
+async fn answer(
+    api: &Arc<VoltJson>,
+    caller: Caller,
+    form: Form,
+    may_write: bool,
+    query: &str,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = body::read(body).await?;
+    let admitted = async {
+        let fields = fields(query.as_bytes(), &body)?;
+        let caller = log_in(api, caller, &fields).await.map_err(|error| (error.status, error.message))?;
+        budget::set_authenticated();
+        Ok((caller, check(api, may_write, fields)?))
+    };
+    let (caller, fields) = match admitted.await {
+        Ok(admitted) => admitted,
+        Err((status, text)) => {
+            let failure = VoltResponse::failure(0, Status::UnexpectedFailure, &text);
+            return respond(status, None, json(form, &failure)?);
+        }
+    };
+    let callback = fields.callback.as_deref();
+    match run(api, &caller, &fields).await {
+        Ok(reply) => {
+            let json = reply.written(move |reply| json(form, &reply.response()?)).await?;
+            // The user may have logged in through the form fields, which the router does not see.
+            Ok(crate::revocation::guard_response(respond(StatusCode::OK, callback, json)?, &caller))
+        }
+        Err(SystemError { status, text }) => {
+            let http = match api.context.router.is_stopping() {
+                true => StatusCode::NOT_FOUND,
+                false => StatusCode::OK,
+            };
+            respond(http, callback, json(form, &VoltResponse::failure(0, status, &text))?)
+        }
+    }
+}
+
+/// The user whom the fields name, or else the request's own.
+async fn log_in(api: &VoltJson, caller: Caller, fields: &Fields) -> Result<Caller, ApiError> {
+    let security = &api.context.security;
+    match fields.user.as_deref().zip(fields.password).filter(|_| !security.is_open()) {
+        Some((user, password)) => access::log_in(security, user, password, caller.origin).await,
+        None if caller.is_admitted() => Ok(caller),
+        None => Err(access::login_required(security, caller.origin)),
+    }
+}
+
+/// Refuses what this request must not ask for.
+fn check(api: &VoltJson, may_write: bool, fields: Fields) -> Result<Fields, (StatusCode, String)> {
+    if fields.callback.is_some() && !api.context.config.http.jsonp {
+        let text = "jsonp is off, for it lets any web page read the data: leave it out, or set jsonp = true in [http] \
+                    of the configuration";
+        return Err((StatusCode::FORBIDDEN, text.to_string()));
+    }
+    if !may_write && !only_reads(api, &fields) {
+        let text =
+            format!("{} may change something, which a GET must not: send it by POST", fields.procedure);
+        return Err((StatusCode::METHOD_NOT_ALLOWED, text));
+    }
+    Ok(fields)
+}
+
+fn only_reads(api: &VoltJson, fields: &Fields) -> bool {
+    let registry = api.context.router.registry();
+    if let Some(id) = registry.find(&fields.procedure) {
+        return registry.get(id).procedure.read_only;
+    }
+    // Parameters that can't be read are told as such.
+    let values = RawParameters::of_json(&fields.parameters).and_then(|given| given.untyped());
+    values.map_or(true, |values| api.system.is_read_only(&fields.procedure, values.first()))
+}
+
+async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply, SystemError> {
+    let (context, router) = (&api.context, &api.context.router);
+    let refused = |error: ApiError| SystemError {
+        status: if error.retry_after_s.is_some() {
+            Status::ServerUnavailable
+        } else {
+            Status::GracefulFailure
+        },
+        text: match &error.parameter {
+            Some(name) => format!("parameter {name}: {}", error.message),
+            None => error.message,
+        },
+    };
+    let is_system = fields.procedure.starts_with('@') && router.registry().find(&fields.procedure).is_none();
+    if is_system {
+        return system(api, caller, fields).await.map_err(refused);
+    }
+    let (procedure, declared, policy) = admit(router, caller, &fields.procedure)?;
+    let mut parameters = Vec::new();
+    RawParameters::of_json(&fields.parameters)
+        .and_then(|given| given.write(&declared, policy.as_deref(), &mut parameters))
+        .map_err(refused)?;
+    let call = SingleCall { procedure, parameters, destination: None, identity: None };
+    match call::run(context, call).await {
+        Ok(reply) => Ok(reply),
+        Err(CallError::Refused(refusal)) => Err(refused(refusal.into())),
+        // What a procedure answers is a response, failures too.
+        Err(CallError::Failed(failure)) => {
+            let mut frame = Vec::new();
+            write_failure(&mut frame, 0, &failure.into());
+            Ok(Reply::of_frame(frame))
+        }
+    }
+}
+
+/// A system procedure, whose parameters are of whatever types they come in.
+async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply, ApiError> {
+    let mut frame = Vec::new();
+    let values = RawParameters::of_json(&fields.parameters)?.untyped()?;
+    Invocation::new(&fields.procedure, 0, &[]).write_with(&mut frame, |parameters| {
+        values.iter().for_each(|value| {
+            parameters.put_value(value);
+        });
+    });
+    let local = api.address;
+    // The answer takes the call's body, without the length in front.
+    let body = Bytes::from(frame).slice(4..);
+    let cancellation = Cancellation::default();
+    let answer = api.system.clone().call(caller, local, body, &cancellation);
+    Ok(Reply::of_frame(cancel_on_disconnect(cancellation.clone(), answer).await))
+}
+
+/// Reads the fields; an error comes with its status over HTTP.
+fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
+    let bad = |text: &str| Err((StatusCode::BAD_REQUEST, text.to_string()));
+    let mut fields = Fields::default();
+    for (name, value) in form_urlencoded::parse(query).chain(form_urlencoded::parse(body)) {
+        match &*name {
+            "Procedure" => fields.procedure = value.into_owned(),
+            "Parameters" => fields.parameters = value.into_owned(),
+            "jsonp" if value.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'$') => {
+                fields.callback = Some(value.into_owned()).filter(|name| !name.is_empty());
+            }
+            "jsonp" => return bad("Invalid jsonp callback function name"),
+            "User" => fields.user = Some(value.into_owned()),
+            "Password" => fields.password = Some(PasswordHash::of(&value)),
+            "Hashedpassword" => {
+                fields.password = hashed_password(&value);
+                if fields.password.is_none() {
+                    let text = "Hashedpassword must be 40 or 64 hexadecimal digits";
+                    return Err((StatusCode::UNAUTHORIZED, text.to_string()));
+                }
+            }
+            "Querytimeout" if !value.parse::<i32>().is_ok_and(|ms| ms >= 1) => {
+                return bad("Querytimeout must be a number of milliseconds, at least 1");
+            }
+            "Priority" if !value.parse::<i32>().is_ok_and(|p| (1..=8).contains(&p)) => {
+                return bad("Priority must be a number from 1 to 8");
+            }
+            // A field of another client, or of a later version.
+            _ => {}
+        }
+    }
+    if fields.procedure.is_empty() {
+        return bad("Procedure parameter is missing");
+    }
+    if fields.parameters.is_empty() {
+        fields.parameters = "[]".to_string();
+    }
+    Ok(fields)
+}
+
+fn hashed_password(digits: &str) -> Option<PasswordHash> {
+    let byte = |pair: &[u8]| {
+        let [high, low] = [*pair.first()?, *pair.get(1)?].map(|digit| char::from(digit).to_digit(16));
+        Some((high? << 4 | low?) as u8)
+    };
+    let bytes: Vec<u8> = digits.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
+    bytes[..].try_into().map(PasswordHash::Sha1).or(bytes[..].try_into().map(PasswordHash::Sha256)).ok()
+}
+
+fn json(form: Form, response: &VoltResponse<'_>) -> Result<Vec<u8>, ApiError> {
+    to_json(&JsonResponse { response, form })
+}
+
+fn respond(status: StatusCode, callback: Option<&str>, json: Vec<u8>) -> Result<Response, ApiError> {
+    let Some(callback) = callback else { return json_response(status, json) };
+    let script = [callback.as_bytes(), b"( ", &json, b" )"].concat();
+    let mut response = json_response(status, script)?;
+    let script_type = HeaderValue::from_static("application/javascript");
+    response.headers_mut().insert(header::CONTENT_TYPE, script_type);
+    Ok(response)
+}
+
+/// The response as VoltDB writes it.
+struct JsonResponse<'a> {
+    response: &'a VoltResponse<'a>,
+    form: Form,
+}
+
+impl Serialize for JsonResponse<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let response = self.response;
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("status", &response.status.code())?;
+        map.serialize_entry("appstatus", &response.app_status)?;
+        map.serialize_entry("statusstring", &response.status_text)?;
+        map.serialize_entry("appstatusstring", &response.app_status_text)?;
+        match self.form {
+            Form::Arrays => map.serialize_entry("results", &ByTable(response.tables, Table))?,
+            Form::Objects => map.serialize_entry("results", &Numbered(response.tables))?,
+        }
+        map.end()
+    }
+}
+
+/// `{"status":-128,"schema":[{"name","type"}],"data":[[…]]}`.
+struct Table<'a>(TableReader<'a>);
+
+impl Serialize for Table<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Column<'a> {
+            name: &'a str,
+            #[serde(rename = "type")]
+            code: i8,
+        }
+        let schema: Vec<_> = self.0.columns().map(|(name, code)| Column { name, code }).collect();
+        debug_assert!(schema.iter().all(|column| code::to_type(column.code).is_some()));
+        let mut map = serializer.serialize_map(Some(3))?;
+        map.serialize_entry("status", &i8::MIN)?;
+        map.serialize_entry("schema", &schema)?;
+        map.serialize_entry("data", &RowArrays(self.0))?;
+        map.end()
+    }
+}
+
+/// `{"0":[{…}],"1":…}`.
+struct Numbered<'a>(Tables<'a>);
+
+impl Serialize for Numbered<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(usize::from(self.0.count)))?;
+        for (number, table) in self.0.iter().enumerate() {
+            let table = table.map_err(serde::ser::Error::custom)?;
+            map.serialize_entry(&number.to_string(), &RowObjects(table))?;
+        }
+        map.end()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tollgate_schema::{
+        codec::{TableHeader, TableWriter},
+        types::Type,
+    };
+
+    fn table() -> Vec<u8> {
+        let header = TableHeader::new([("C", Type::BigInt)]);
+        let mut bytes = Vec::new();
+        let mut table = TableWriter::new(&mut bytes, &header);
+        table.row(|row| {
+            row.put_i64(1);
+        });
+        table.finish();
+        bytes
+    }
+
+    fn text(form: Form, response: &VoltResponse<'_>) -> String {
+        String::from_utf8(json(form, response).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn responses_as_published() {
+        let bytes = table();
+        let response = VoltResponse::success(1, Tables { count: 1, bytes: &bytes });
+        let head = r#"{"status":1,"appstatus":-128,"statusstring":null,"appstatusstring":null,"results":"#;
+        let tables = r#"[{"status":-128,"schema":[{"name":"C","type":6}],"data":[[1]]}]}"#;
+        assert_eq!(text(Form::Arrays, &response), format!("{head}{tables}"));
+        assert_eq!(text(Form::Objects, &response), format!(r#"{head}{{"0":[{{"C":1}}]}}}}"#));
+        let failure = VoltResponse::failure(1, Status::UnexpectedFailure, "no");
+        let head = r#"{"status":-3,"appstatus":-128,"statusstring":"no","appstatusstring":null,"results":"#;
+        assert_eq!(text(Form::Arrays, &failure), format!("{head}[]}}"));
+        assert_eq!(text(Form::Objects, &failure), format!("{head}{{}}}}"));
+    }
+
+    #[test]
+    fn fields_from_query_and_body() {
+        let read =
+            fields(b"Procedure=A.insert&jsonp=f_$1", b"Parameters=%5B1%2C%22a+b%22%5D&User=me").unwrap();
+        assert_eq!((&*read.procedure, &*read.parameters), ("A.insert", r#"[1,"a b"]"#));
+        assert_eq!(read.callback.as_deref(), Some("f_$1"));
+        assert_eq!(fields(b"Procedure=P", b"").unwrap().parameters, "[]");
+        let status = |query: &[u8]| fields(query, b"").err().map(|(status, _)| status.as_u16());
+        let long = format!("Procedure=P&Hashedpassword={}", "0".repeat(40));
+        assert_eq!(status(long.as_bytes()), None);
+        assert_eq!(status(b"Procedure=P&Hashedpassword=12"), Some(401));
+        for wrong in [
+            "Parameters=[]",
+            "Procedure=P&jsonp=a(b)",
+            "Procedure=P&Priority=9",
+            "Procedure=P&Querytimeout=0",
+        ] {
+            assert_eq!(status(wrong.as_bytes()), Some(400), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! What can be set for a topic, under Kafka's names. Never knows who asks.
+
+use std::collections::BTreeMap;
+use tollgate_schema::{catalog::TopicDef, suggest::did_you_mean};
+
+/// A topic's settings that are not the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    set: BTreeMap<String, String>,
+}
+
+/// A setting there is.
+pub(crate) struct Setting {
+    pub(crate) name: &'static str,
+    pub(crate) default: &'static str,
+    pub(crate) kind: SettingKind,
+    pub(crate) read_only: bool,
+}
+
+/// With Kafka's number for the type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SettingKind {
+    Text = 2,
+    Integer = 3,
+    Long = 5,
+    List = 7,
+}
+
+/// A batch may be as long as a value, and a dead letter has headers of its own.
+pub(crate) const BATCH_BYTES_MAX: usize = 1_000_000;
+/// Kafka's default of `max.message.bytes`. It is accepted because tools pass it explicitly.
+const KAFKA_MESSAGE_BYTES_DEFAULT: i64 = 1_048_588;
+const WEEK_MS: &str = "604800000";
+/// Whose time a record has: its producer's, or that of the log that takes it.
+const TIMESTAMP_TYPES: [&str; 2] = ["CreateTime", "LogAppendTime"];
+
+const fn setting(name: &'static str, default: &'static str, kind: SettingKind, read_only: bool) -> Setting {
+    Setting { name, default, kind, read_only }
+}
+
+/// Those that change something, and some that tools look for.
+pub(crate) const TOPIC_SETTINGS: [Setting; 12] = [
+    setting("cleanup.policy", "delete", SettingKind::List, false),
+    setting("compression.type", "producer", SettingKind::Text, true),
+    setting("delete.retention.ms", "86400000", SettingKind::Long, false),
+    setting("max.message.bytes", "1000000", SettingKind::Integer, true),
+    setting("message.timestamp.after.max.ms", "3600000", SettingKind::Long, false),
+    setting("message.timestamp.type", TIMESTAMP_TYPES[0], SettingKind::Text, false),
+    setting("min.compaction.lag.ms", "0", SettingKind::Long, false),
+    setting("min.insync.replicas", "1", SettingKind::Integer, true),
+    setting("retention.bytes", "-1", SettingKind::Long, false),
+    setting("retention.ms", WEEK_MS, SettingKind::Long, false),
+    setting("segment.bytes", "1073741824", SettingKind::Integer, true),
+    setting("segment.ms", WEEK_MS, SettingKind::Long, true),
+];
+
+/// Taken when a topic is made, and without effect here: how a disk is used, who has copies.
+const WITHOUT_EFFECT: [&str; 29] = [
+    "compression.gzip.level",
+    "compression.lz4.level",
+    "compression.type",
+    "compression.zstd.level",
+    "file.delete.delay.ms",
+    "flush.messages",
+    "flush.ms",
+    "follower.replication.throttled.replicas",
+    "index.interval.bytes",
+    "leader.replication.throttled.replicas",
+    "local.retention.bytes",
+    "local.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.downconversion.enable",
+    "message.format.version",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.difference.max.ms",
+    "min.cleanable.dirty.ratio",
+    "min.insync.replicas",
+    "preallocate",
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
+    "remote.storage.enable",
+    "segment.bytes",
+    "segment.index.bytes",
+    "segment.jitter.ms",
+    "segment.ms",
+    "unclean.leader.election.enable",
+];
+
+impl Settings {
+    /// Of a JSON object, as [`Settings::to_json`] writes it.
+    pub(crate) fn of_json(json: &str) -> Settings {
+        Settings { set: serde_json::from_str(json).unwrap_or_default() }
+    }
+
+    pub(crate) fn to_json(&self) -> String {
+        serde_json::to_string(&self.set).expect("texts are JSON")
+    }
+
+    /// A declared topic's: its profile, if that says how much is kept.
+    pub(crate) fn of_declared(def: &TopicDef) -> Settings {
+        let mut settings = Settings::default();
+        if def.profile.as_deref().is_some_and(|profile| profile.eq_ignore_ascii_case("retain_compact")) {
+            settings.set.insert("cleanup.policy".to_string(), "compact".to_string());
+        }
+        settings
+    }
+
+    /// The value, and whether it is the topic's own.
+    pub(crate) fn get<'a>(&'a self, setting: &Setting) -> (&'a str, bool) {
+        match self.set.get(setting.name) {
+            Some(value) => (value, true),
+            None => (setting.default, false),
+        }
+    }
+
+    /// Sets one, or back to its default; the text says what is wrong.
+    pub(crate) fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), String> {
+        let Some(setting) = TOPIC_SETTINGS.iter().find(|setting| setting.name == name) else {
+            return if WITHOUT_EFFECT.contains(&name) {
+                Ok(())
+            } else {
+                let hint = did_you_mean(name, TOPIC_SETTINGS.iter().map(|setting| setting.name));
+                Err(format!("Unknown topic config name: {name}{hint}"))
+            };
+        };
+        let Some(value) = value else {
+            self.set.remove(name);
+            return Ok(());
+        };
+        let invalid =
+            |expected: &str| Err(format!("Invalid value {value} for configuration {name}: {expected}"));
+        match setting.kind {
+            SettingKind::Integer | SettingKind::Long => match value.parse::<i64>() {
+                Ok(number) if name == "max.message.bytes" && number > KAFKA_MESSAGE_BYTES_DEFAULT => {
+                    return invalid(&format!(
+                        "this server accepts batches of at most {BATCH_BYTES_MAX} bytes"
+                    ));
+                }
+                Ok(number) if number >= -1 => {}
+                _ => return invalid("a number from -1 on is expected"),
+            },
+            SettingKind::List
+                if !value.split(',').all(|part| ["delete", "compact"].contains(&part.trim())) =>
+            {
+                return invalid("delete, compact or both are expected");
+            }
+            SettingKind::Text if name == "message.timestamp.type" && !TIMESTAMP_TYPES.contains(&value) => {
+                return invalid("CreateTime or LogAppendTime is expected");
+            }
+            SettingKind::Text | SettingKind::List => {}
+        }
+        if !setting.read_only {
+            self.set.insert(name.to_string(), value.to_string());
+        }
+        Ok(())
+    }
+
+    /// The value of a list with one more part, or without it.
+    pub(crate) fn with_part(&self, name: &str, part: &str, appends: bool) -> String {
+        let setting = TOPIC_SETTINGS.iter().find(|setting| setting.name == name);
+        let value = setting.map_or("", |setting| self.get(setting).0);
+        let parts = value.split(',').map(str::trim).filter(|known| !known.is_empty() && *known != part);
+        let mut parts: Vec<&str> = parts.collect();
+        if appends {
+            parts.push(part);
+        }
+        parts.join(",")
+    }
+
+    fn number(&self, name: &str) -> i64 {
+        let setting = TOPIC_SETTINGS.iter().find(|setting| setting.name == name).expect("it is listed");
+        self.get(setting).0.parse().expect("it was checked when it was set")
+    }
+
+    /// How long records are kept, milliseconds; `None`: for ever.
+    pub(crate) fn retention_ms(&self) -> Option<i64> {
+        Some(self.number("retention.ms")).filter(|&ms| ms >= 0 && self.deletes())
+    }
+
+    /// How many bytes a partition keeps; `None`: any number.
+    pub(crate) fn retention_bytes(&self) -> Option<i64> {
+        Some(self.number("retention.bytes")).filter(|&bytes| bytes >= 0 && self.deletes())
+    }
+
+    /// How long the deletion of a key is told, milliseconds.
+    pub(crate) fn delete_retention_ms(&self) -> i64 {
+        self.number("delete.retention.ms").max(0)
+    }
+
+    /// How long a record stays although a later one has its key, milliseconds.
+    pub(crate) fn compaction_lag_ms(&self) -> i64 {
+        self.number("min.compaction.lag.ms").max(0)
+    }
+
+    /// Whether records have the time at which they are appended, whatever their producer says.
+    pub(crate) fn counts_append_time(&self) -> bool {
+        self.set.get("message.timestamp.type").is_some_and(|value| value == TIMESTAMP_TYPES[1])
+    }
+
+    /// Returns how far ahead of the clock a producer's timestamp may be, in milliseconds (KIP-937).
+    pub(crate) fn timestamp_after_max_ms(&self) -> Option<i64> {
+        Some(self.number("message.timestamp.after.max.ms"))
+            .filter(|&ms| ms >= 0 && !self.counts_append_time())
+    }
+
+    fn policy_has(&self, wanted: &str) -> bool {
+        let policy = self.get(&TOPIC_SETTINGS[0]).0;
+        policy.split(',').any(|part| part.trim() == wanted)
+    }
+
+    fn deletes(&self) -> bool {
+        self.policy_has("delete")
+    }
+
+    pub(crate) fn compacts(&self) -> bool {
+        self.policy_has("compact")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_set_is_checked_and_kept() {
+        let mut settings = Settings::default();
+        assert!(settings.deletes() && !settings.compacts());
+        assert_eq!(settings.retention_ms(), Some(604_800_000));
+        assert_eq!(settings.retention_bytes(), None);
+        settings.set("cleanup.policy", Some("compact")).unwrap();
+        settings.set("retention.bytes", Some("5")).unwrap();
+        assert!(
+            settings.compacts() && settings.retention_bytes().is_none(),
+            "nothing is deleted for its age"
+        );
+        assert_eq!(Settings::of_json(&settings.to_json()), settings);
+        settings.set("cleanup.policy", Some("compact, delete")).unwrap();
+        assert_eq!(settings.retention_bytes(), Some(5));
+        settings.set("segment.bytes", Some("100")).unwrap();
+        settings.set("flush.messages", Some("1")).unwrap();
+        settings.set("unclean.leader.election.enable", Some("false")).unwrap();
+        assert_eq!(settings.set.len(), 2, "what has no effect is not kept");
+        let check = |settings: &mut Settings, name: &str, value: &str| {
+            assert!(settings.set(name, Some(value)).unwrap_err().contains(name));
+        };
+        check(&mut settings, "retention.ms", "soon");
+        check(&mut settings, "cleanup.policy", "keep");
+        check(&mut settings, "colour", "red");
+        check(&mut settings, "max.message.bytes", "5000000");
+        check(&mut settings, "message.timestamp.type", "now");
+        assert!(!settings.counts_append_time());
+        settings.set("message.timestamp.type", Some("LogAppendTime")).unwrap();
+        assert!(settings.counts_append_time());
+        settings.set("cleanup.policy", None).unwrap();
+        assert!(settings.deletes() && !settings.compacts());
+    }
+}

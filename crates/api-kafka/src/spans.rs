@@ -1,0 +1,56 @@
+//! Spans of sampled records that become calls: each lasts from when its batch is taken until the producer is
+//! answered. Of a record only the header `traceparent` is looked at.
+
+use crate::{broker::KafkaBroker, topics::ProcedureTopic};
+use std::sync::Arc;
+use tollgate_config::limits;
+use tollgate_node::traces::{Attribute, Span, SpanKind, Tracer};
+use tollgate_protocol::kafka::{
+    messages::ErrorCode,
+    records::{Batch, Records},
+};
+
+/// Those of one batch.
+#[derive(Default)]
+pub(crate) struct Spans(Option<(Arc<Tracer>, Vec<Span>)>);
+
+impl Spans {
+    /// Starts a span for each sampled record.
+    pub(crate) fn begin(
+        front: &KafkaBroker,
+        topic: &str,
+        called: &ProcedureTopic,
+        batch: &Batch,
+        mut records: Records,
+    ) -> Spans {
+        let Some(tracer) = &front.context.tracer else { return Spans::default() };
+        let (registry, mut spans) = (front.context.router.registry(), Vec::new());
+        let text = |text: &str| Attribute::Text(text.to_string());
+        while spans.len() < limits::SPANS_OF_A_BATCH_MAX
+            && let Some(Ok(record)) = records.next_ref()
+        {
+            let traceparent = record.headers.iter().rfind(|(key, _)| *key == b"traceparent");
+            let traceparent = traceparent.and_then(|(_, value)| *value);
+            let Some(mut span) = tracer.begin(SpanKind::Consumer, traceparent) else { continue };
+            span.name = format!("process {topic}");
+            span.attributes = vec![
+                ("messaging.system", text("kafka")),
+                ("messaging.operation.type", text("process")),
+                ("messaging.destination.name", text(topic)),
+                ("messaging.batch.message_count", Attribute::Number(batch.head.record_count.into())),
+                ("db.stored_procedure.name", text(&registry.get(called.procedure).procedure.name)),
+            ];
+            spans.push(span);
+        }
+        Spans(Some((tracer.clone(), spans)))
+    }
+
+    /// `error`: what the producer is told of the batch.
+    pub(crate) fn end(self, error: ErrorCode) {
+        let Some((tracer, spans)) = self.0 else { return };
+        for mut span in spans {
+            span.error = (error != ErrorCode::None).then(|| format!("{error:?}"));
+            tracer.end(span);
+        }
+    }
+}

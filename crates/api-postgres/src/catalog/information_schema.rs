@@ -1,0 +1,187 @@
+//! The standard's views of the catalogue, with those of their columns that mean something here. It never
+//! knows: who reads them for what.
+
+use super::{
+    CatalogContext, NAMESPACES,
+    relations::{Attribute, Index, Kind, Relation},
+    table::{Row, Table, row, table},
+};
+use crate::types;
+use tollgate_sql::SqlType;
+
+const KEY_COLUMNS: &str = "constraint_catalog, constraint_schema=public, constraint_name, table_catalog, \
+    table_schema=public, table_name, column_name, ordinal_position int4, position_in_unique_constraint int4?";
+
+pub(super) const TABLES: &[Table] = &[
+    table("schemata", 0, "catalog_name, schema_name, schema_owner=pg_database_owner", |facts| {
+        NAMESPACES
+            .map(|namespace| row! { catalog_name: facts.database(), schema_name: namespace.name })
+            .into()
+    }),
+    table(
+        "tables",
+        0,
+        "table_catalog, table_schema, table_name, table_type, is_insertable_into, is_typed=NO",
+        |facts| {
+            of_tables(facts, |table| {
+                let kind = if matches!(table.kind, Kind::Table) { "BASE TABLE" } else { "VIEW" };
+                vec![
+                    row! { table_type: kind, is_insertable_into: yes_or_no(matches!(table.kind, Kind::Table)) },
+                ]
+            })
+        },
+    ),
+    table(
+        "views",
+        0,
+        "table_catalog, table_schema, table_name, view_definition, check_option=NONE, is_updatable=NO, \
+         is_insertable_into=NO",
+        |facts| {
+            of_tables(facts, |table| match &table.kind {
+                Kind::View(query) => vec![row! { view_definition: query.as_deref() }],
+                _ => Vec::new(),
+            })
+        },
+    ),
+    table(
+        "columns",
+        0,
+        "table_catalog, table_schema, table_name, column_name, ordinal_position int4, column_default, is_nullable, \
+         data_type, character_maximum_length int4?, character_octet_length int4?, numeric_precision int4?, \
+         numeric_precision_radix int4?, numeric_scale int4?, datetime_precision int4?, interval_type, \
+         character_set_name, collation_name, domain_schema, domain_name, udt_catalog, udt_schema=pg_catalog, \
+         udt_name, is_identity=NO, identity_generation, is_generated=NEVER, generation_expression, is_updatable",
+        |facts| of_tables(facts, |table| table.numbered().map(|it| column(facts, table, it)).collect()),
+    ),
+    table(
+        "table_privileges",
+        0,
+        "grantor=pg_database_owner, grantee, table_catalog, table_schema, table_name, privilege_type, \
+         is_grantable=NO",
+        |facts| {
+            let privilege = |(_, word): &(char, &str)| row! { grantee: facts.user(), privilege_type: *word };
+            of_tables(facts, |table| facts.privileges(table).iter().map(privilege).collect())
+        },
+    ),
+    table(
+        "table_constraints",
+        0,
+        "constraint_catalog, constraint_schema=public, constraint_name, table_catalog, table_schema=public, \
+         table_name, constraint_type, is_deferrable=NO, initially_deferred=NO, enforced=YES",
+        |facts| {
+            let rows = facts.constraints().map(|(relation, index, constraint)| {
+                [constraint_names(facts, relation, index), row! { constraint_type: constraint.words() }]
+                    .concat()
+            });
+            rows.collect()
+        },
+    ),
+    table("key_column_usage", 0, KEY_COLUMNS, key_columns),
+    table("constraint_column_usage", 0, KEY_COLUMNS, key_columns),
+    table(
+        "referential_constraints",
+        0,
+        "constraint_catalog, constraint_schema, constraint_name, unique_constraint_catalog, \
+         unique_constraint_schema, unique_constraint_name, match_option, update_rule, delete_rule",
+        |_| Vec::new(),
+    ),
+    table(
+        "routines",
+        0,
+        "specific_catalog, specific_schema=public, specific_name, routine_catalog, routine_schema=public, \
+         routine_name, routine_type=PROCEDURE, data_type, routine_body, routine_definition",
+        |facts| {
+            let rows = facts.routines().map(|routine| {
+                row! {
+                    specific_catalog: facts.database(),
+                    specific_name: routine.name.as_str(),
+                    routine_catalog: facts.database(),
+                    routine_name: routine.name.as_str(),
+                    routine_body: if routine.sql.is_some() { "SQL" } else { "EXTERNAL" },
+                    routine_definition: routine.sql,
+                }
+            });
+            rows.collect()
+        },
+    ),
+    table(
+        "parameters",
+        0,
+        "specific_catalog, specific_schema=public, specific_name, ordinal_position int4, parameter_mode=IN, \
+         parameter_name, data_type",
+        parameters,
+    ),
+];
+
+fn yes_or_no(truth: bool) -> &'static str {
+    if truth { "YES" } else { "NO" }
+}
+
+/// The rows of each table and view, with its name in them.
+fn of_tables(facts: &CatalogContext, rows: impl Fn(&Relation) -> Vec<Row>) -> Vec<Row> {
+    let named = |table: &Relation| {
+        let name = row! { table_catalog: facts.database(), table_schema: table.namespace.name, table_name: table.name.as_str() };
+        rows(table).into_iter().map(move |row| [name.clone(), row].concat())
+    };
+    facts.relations().iter().filter(|relation| relation.index().is_none()).flat_map(named).collect()
+}
+
+fn column(facts: &CatalogContext, table: &Relation, (number, attribute): (i64, &Attribute)) -> Row {
+    let (known, is_array) = types::find(attribute.type_oid).expect("a column has one of these types");
+    let sql_type = types::sql_type_of(attribute.type_oid);
+    let (precision, radix, scale) = match sql_type {
+        SqlType::Decimal => (Some(38), Some(10), Some(12)),
+        SqlType::Float => (Some(53), Some(2), None),
+        _ if sql_type.is_integer() => (Some(i64::from(known.bytes) * 8), Some(2), Some(0)),
+        _ => (None, None, None),
+    };
+    row! {
+        column_name: attribute.name.as_str(),
+        ordinal_position: number,
+        column_default: attribute.default.as_deref(),
+        is_nullable: yes_or_no(attribute.is_nullable),
+        data_type: if is_array { "ARRAY" } else { known.long_name },
+        character_maximum_length: Some(attribute.modifier - 4).filter(|length| sql_type == SqlType::Text && *length > 0),
+        numeric_precision: precision,
+        numeric_precision_radix: radix,
+        numeric_scale: scale,
+        datetime_precision: (sql_type == SqlType::Timestamp).then_some(6),
+        udt_catalog: facts.database(),
+        udt_name: format!("{}{}", if is_array { "_" } else { "" }, known.name),
+        is_updatable: yes_or_no(matches!(table.kind, Kind::Table)),
+    }
+}
+
+fn constraint_names(facts: &CatalogContext, relation: &Relation, index: &Index) -> Row {
+    row! {
+        constraint_catalog: facts.database(),
+        constraint_name: relation.name.as_str(),
+        table_catalog: facts.database(),
+        table_name: index.table_name.as_str(),
+    }
+}
+
+fn key_columns(facts: &CatalogContext) -> Vec<Row> {
+    let rows = facts.constraints().flat_map(|(relation, index, _)| {
+        relation.numbered().map(move |(number, attribute)| {
+            let column = row! { column_name: attribute.name.as_str(), ordinal_position: number };
+            [constraint_names(facts, relation, index), column].concat()
+        })
+    });
+    rows.collect()
+}
+
+fn parameters(facts: &CatalogContext) -> Vec<Row> {
+    let rows = facts.routines().flat_map(|routine| {
+        (1_i64..).zip(routine.parameters).map(move |(number, (name, oid))| {
+            row! {
+                specific_catalog: facts.database(),
+                specific_name: routine.name.as_str(),
+                ordinal_position: number,
+                parameter_name: name,
+                data_type: types::format(oid, -1),
+            }
+        })
+    });
+    rows.collect()
+}

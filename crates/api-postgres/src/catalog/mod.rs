@@ -1,0 +1,128 @@
+//! `pg_catalog`, `information_schema` and the schema `tollgate`: tables and functions that are computed from
+//! our catalogue when a query names them, of what its caller may see. It never knows: the text of a query.
+//!
+//! `relations` and `routines` number what there is as PostgreSQL would; `table` says how a table is written
+//! down; `pg_tables`, `pg_views`, `absent`, `information_schema` and `own_tables` are the tables;
+//! `functions` are the functions; `references` are `regclass` and its like.
+
+mod empty_tables;
+mod functions;
+mod information_schema;
+mod pg_tables;
+mod pg_views;
+mod references;
+mod relations;
+mod routines;
+mod table;
+mod tollgate_tables;
+
+use crate::{PostgresContext, sessions::Sessions, settings::Settings};
+use relations::Relation;
+use std::sync::{Arc, OnceLock};
+use table::Table;
+use tollgate_node::security::Caller;
+use tollgate_registry::{Registry, privileges::Permission};
+use tollgate_services::status::storage::StorageStatus;
+use tollgate_sql::{Extension, Function, ResultSet, SqlType, TableFunction};
+
+/// A schema, in PostgreSQL's sense of the word.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Namespace {
+    oid: i64,
+    name: &'static str,
+}
+
+const PG_CATALOG: Namespace = Namespace { oid: 11, name: "pg_catalog" };
+const PUBLIC: Namespace = Namespace { oid: 2200, name: "public" };
+const INFORMATION_SCHEMA: Namespace = Namespace { oid: 13_000, name: "information_schema" };
+const TOLLGATE: Namespace = Namespace { oid: 14_000, name: "tollgate" };
+const NAMESPACES: [Namespace; 4] = [PG_CATALOG, PUBLIC, INFORMATION_SCHEMA, TOLLGATE];
+
+const DATABASE_OID: i64 = 5;
+
+/// No user owns anything here, so everything belongs to the role that PostgreSQL has for that.
+const OWNER_OID: i64 = 6171;
+const OWNER: &str = "pg_database_owner";
+
+/// The computed tables, each with its schema.
+fn tables() -> impl Iterator<Item = (Namespace, &'static Table)> {
+    let lists = [
+        (PG_CATALOG, pg_tables::TABLES),
+        (PG_CATALOG, pg_views::TABLES),
+        (PG_CATALOG, empty_tables::TABLES),
+        (INFORMATION_SCHEMA, information_schema::TABLES),
+        (TOLLGATE, tollgate_tables::TABLES),
+    ];
+    lists.into_iter().flat_map(|(namespace, tables)| tables.iter().map(move |table| (namespace, table)))
+}
+
+/// Who asks, and what his session is like.
+pub(crate) struct Viewer {
+    pub(crate) caller: Caller,
+    pub(crate) database: String,
+    pub(crate) settings: Settings,
+    pub(crate) process: i32,
+}
+
+/// What one statement sees. What takes time is computed when it is first asked for.
+struct CatalogContext {
+    context: Arc<PostgresContext>,
+    sessions: Arc<Sessions>,
+    registry: Arc<Registry>,
+    viewer: Viewer,
+    relations: OnceLock<Vec<Relation>>,
+    storage: OnceLock<StorageStatus>,
+}
+
+impl CatalogContext {
+    fn user(&self) -> &str {
+        self.viewer.settings.get("session_authorization")
+    }
+
+    fn database(&self) -> &str {
+        &self.viewer.database
+    }
+
+    fn may(&self, permission: Permission) -> bool {
+        self.viewer.caller.rights().has(permission)
+    }
+
+    fn storage(&self) -> &StorageStatus {
+        self.storage.get_or_init(|| StorageStatus::gather(&self.context.board, &self.context.router))
+    }
+}
+
+/// The catalogue as the engine asks for it, for one statement.
+pub(crate) struct PgCatalog(Arc<CatalogContext>);
+
+impl PgCatalog {
+    pub(crate) fn new(context: Arc<PostgresContext>, sessions: Arc<Sessions>, viewer: Viewer) -> PgCatalog {
+        let (registry, relations, storage) = (context.router.registry(), OnceLock::new(), OnceLock::new());
+        PgCatalog(Arc::new(CatalogContext { context, sessions, registry, viewer, relations, storage }))
+    }
+}
+
+impl Extension for PgCatalog {
+    fn table(&self, schema: Option<&str>, name: &str) -> Option<Arc<ResultSet>> {
+        let schema = schema.unwrap_or(PG_CATALOG.name);
+        let (_, table) =
+            tables().find(|(namespace, table)| namespace.name == schema && table.name == name)?;
+        Some(Arc::new(table.compute(&self.0)))
+    }
+
+    fn functions(&self, name: &str) -> Vec<Function> {
+        functions::named(&self.0, name)
+    }
+
+    fn table_function(&self, name: &str, arguments: &[SqlType]) -> Option<TableFunction> {
+        functions::table_function(name, arguments)
+    }
+
+    fn cast(&self, from: SqlType, to: &str) -> Option<Function> {
+        references::cast(&self.0, from, to)
+    }
+
+    fn output(&self, from: SqlType) -> Option<Function> {
+        self.cast(from, "text")
+    }
+}

@@ -1,0 +1,302 @@
+//! Tables, streams, views and indexes as PostgreSQL sees them: relations with numbers and names in lower
+//! case. It never knows: which table of the catalogue shows what of them.
+
+use super::{CatalogContext, NAMESPACES, Namespace, PG_CATALOG, PUBLIC};
+use crate::types;
+use tollgate_registry::privileges::Permission;
+use tollgate_schema::{
+    catalog::{Catalog, ColumnDef, QueryView, TableDef, TableId, TableKind},
+    ddl,
+    value::Value,
+};
+use tollgate_services::status::storage::TableStatus;
+use tollgate_sql::{Column, Datum, PlanBudget, PlanContext, describe_view};
+
+/// A table's number comes of its id, so it stays. Its indexes, their constraints and its columns' defaults
+/// have the numbers behind it.
+const OIDS_PER_TABLE: i64 = 1 << 14;
+pub(super) const CONSTRAINT_OFFSET: i64 = 1 << 12;
+pub(super) const DEFAULT_OFFSET: i64 = 1 << 13;
+const QUERY_VIEW_OIDS: i64 = 5 << 28;
+/// Computed tables whose number no client knows.
+const COMPUTED_OIDS: i64 = 12_000;
+
+/// PostgreSQL's reserved words, which a name is quoted for.
+pub(super) const KEYWORDS: &str = "all analyse analyze and any array as asc asymmetric both case cast check collate \
+    column constraint create current_catalog current_date current_role current_time current_timestamp \
+    current_user default deferrable desc distinct do else end except false fetch for foreign from full grant group \
+    having ilike in initially inner intersect into is join lateral leading left like limit localtime localtimestamp \
+    natural not null offset on only or order outer placing primary references returning right select session_user \
+    some symmetric table then to trailing true union unique user using variadic when where window with";
+
+pub(super) struct Relation {
+    pub(super) oid: i64,
+    pub(super) name: String,
+    pub(super) namespace: Namespace,
+    pub(super) kind: Kind,
+    pub(super) attributes: Vec<Attribute>,
+    /// Where its rows are stored.
+    pub(super) table: Option<TableId>,
+    pub(super) description: Option<String>,
+}
+
+pub(super) enum Kind {
+    /// A stream is one, too.
+    Table,
+    /// With its query. A computed table is a view without one.
+    View(Option<String>),
+    Index(Index),
+}
+
+pub(super) struct Index {
+    pub(super) table_oid: i64,
+    pub(super) table_name: String,
+    /// The numbers of its columns in the table, from 1.
+    pub(super) keys: Vec<i64>,
+    pub(super) is_unique: bool,
+    pub(super) constraint: Option<Constraint>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Constraint {
+    PrimaryKey,
+    Unique,
+}
+
+#[derive(Clone)]
+pub(super) struct Attribute {
+    pub(super) name: String,
+    pub(super) type_oid: u32,
+    pub(super) modifier: i64,
+    pub(super) is_nullable: bool,
+    pub(super) default: Option<String>,
+    pub(super) description: Option<&'static str>,
+}
+
+pub(super) fn quote_name(name: &str) -> String {
+    let is_plain = name.starts_with(|letter: char| !letter.is_ascii_digit())
+        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
+        && !KEYWORDS.split(' ').any(|word| word == name);
+    if is_plain { name.to_string() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+}
+
+pub(super) fn quote_text(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+impl Constraint {
+    pub(super) fn words(self) -> &'static str {
+        if self == Constraint::PrimaryKey { "PRIMARY KEY" } else { "UNIQUE" }
+    }
+}
+
+impl Attribute {
+    fn stored(column: &ColumnDef) -> Attribute {
+        let (type_oid, modifier) = types::of_column(column.column_type);
+        let default = match &column.default {
+            _ if column.default_now => Some("now()".to_string()),
+            Value::Null => None,
+            Value::Varbinary(_) => Some(format!("'\\x{}'", column.default)),
+            Value::Varchar(_) | Value::Timestamp(_) => Some(quote_text(&column.default.to_string())),
+            number => Some(number.to_string()),
+        };
+        let description = column.personal.then_some("Personal: masked for roles without PERSONAL.");
+        let (name, is_nullable) = (column.name.to_lowercase(), column.nullable);
+        Attribute { name, type_oid, modifier, is_nullable, default, description }
+    }
+
+    fn computed(column: Column) -> Attribute {
+        let (type_oid, modifier) =
+            column.declared.map_or((types::oid_of(column.sql_type), -1), types::of_column);
+        let name = column.name.to_lowercase();
+        Attribute { name, type_oid, modifier, is_nullable: true, default: None, description: None }
+    }
+}
+
+impl Relation {
+    pub(super) fn index(&self) -> Option<&Index> {
+        if let Kind::Index(index) = &self.kind { Some(index) } else { None }
+    }
+
+    /// Its columns with their numbers.
+    pub(super) fn numbered(&self) -> impl Iterator<Item = (i64, &Attribute)> {
+        (1..).zip(&self.attributes)
+    }
+
+    pub(super) fn attribute(&self, number: &Datum) -> Option<&Attribute> {
+        self.attributes.get(usize::try_from(number.integer()).ok()?.checked_sub(1)?)
+    }
+
+    /// Whether its name finds it without its schema's.
+    pub(super) fn is_visible(&self) -> bool {
+        [PUBLIC, PG_CATALOG].contains(&self.namespace)
+    }
+
+    pub(super) fn column_list(&self) -> String {
+        self.attributes.iter().map(|attribute| quote_name(&attribute.name)).collect::<Vec<_>>().join(", ")
+    }
+
+    pub(super) fn index_definition(&self, is_short: bool) -> Option<String> {
+        let index = self.index()?;
+        let (unique, schema) =
+            (if index.is_unique { "UNIQUE " } else { "" }, if is_short { "" } else { "public." });
+        let (name, table) = (quote_name(&self.name), quote_name(&index.table_name));
+        Some(format!("CREATE {unique}INDEX {name} ON {schema}{table} USING btree ({})", self.column_list()))
+    }
+}
+
+/// What PostgreSQL has no word for is told in the comment.
+fn description(table: &TableDef) -> String {
+    let name = |column: usize| table.columns[column].name.to_lowercase();
+    let kind = match (&table.kind, table.partition_column) {
+        (TableKind::View(_), _) => "A view that each transaction keeps up to date.".to_string(),
+        (TableKind::Stream { .. }, _) => "A stream: rows are only appended, and the oldest go.".to_string(),
+        (TableKind::Table(_), Some(column)) => format!("Partitioned by {}.", name(column)),
+        (TableKind::Table(_), None) => "Replicated in every partition.".to_string(),
+    };
+    let ttl = table
+        .ttl
+        .as_ref()
+        .map(|ttl| format!(" Rows go {} s after {}.", ttl.period_us / 1_000_000, name(ttl.column)));
+    kind + &ttl.unwrap_or_default()
+}
+
+/// A table, and behind it its indexes.
+fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
+    let table = catalog.table(id);
+    let (oid, name) = ((i64::from(id) + 1) * OIDS_PER_TABLE, table.name.to_lowercase());
+    let attributes: Vec<Attribute> = table.visible().iter().map(Attribute::stored).collect();
+    let primary = table.primary_key.iter().map(|key| (key, Constraint::PrimaryKey));
+    let keys = primary.chain(table.uniques.iter().map(|key| (key, Constraint::Unique)));
+    let keys = keys.map(|(key, constraint)| (&key.name, &key.columns, true, Some(constraint)));
+    let others = table.indexes.iter().map(|index| (&index.name, &index.columns, index.unique, None));
+    let indexes = keys.filter(|_| !table.is_view()).chain(others);
+    let indexes = indexes.filter(|(_, columns, ..)| columns.iter().all(|column| *column < attributes.len()));
+    let indexes =
+        (oid + 1..).zip(indexes).map(|(index_oid, (index_name, columns, is_unique, constraint))| {
+            let keys = columns.iter().map(|column| *column as i64 + 1).collect();
+            let part = |column: &usize| Attribute {
+                default: None,
+                description: None,
+                ..attributes[*column].clone()
+            };
+            Relation {
+                oid: index_oid,
+                name: index_name.to_lowercase(),
+                namespace: PUBLIC,
+                kind: Kind::Index(Index {
+                    table_oid: oid,
+                    table_name: name.clone(),
+                    keys,
+                    is_unique,
+                    constraint,
+                }),
+                attributes: columns.iter().map(part).collect(),
+                table: None,
+                description: None,
+            }
+        });
+    let mut relations: Vec<Relation> = indexes.collect();
+    let query =
+        || ddl::table_text(catalog, table).split_once(" AS ").map(|(_, query)| query.trim().to_string());
+    let kind = if table.is_view() { Kind::View(query()) } else { Kind::Table };
+    let description = Some(description(table));
+    relations
+        .insert(0, Relation { oid, name, namespace: PUBLIC, kind, attributes, table: Some(id), description });
+    relations
+}
+
+/// A view that is not stored has no id, so its number comes of its name.
+fn query_view(catalog: &Catalog, view: &QueryView) -> Option<Relation> {
+    let columns = describe_view(view, &PlanContext::new(catalog), &PlanBudget::default()).ok()?;
+    Some(Relation {
+        oid: QUERY_VIEW_OIDS + i64::from(crc32c::crc32c(view.name.as_bytes()) >> 4),
+        name: view.name.to_lowercase(),
+        namespace: PUBLIC,
+        kind: Kind::View(Some(view.sql.clone())),
+        attributes: columns.into_iter().map(Attribute::computed).collect(),
+        table: None,
+        description: Some("A view whose query runs whenever it is read.".to_string()),
+    })
+}
+
+impl CatalogContext {
+    /// In the order of their numbers.
+    pub(super) fn relations(&self) -> &[Relation] {
+        self.relations.get_or_init(|| {
+            let (catalog, rights) = (self.registry.catalog(), self.viewer.caller.rights());
+            let is_seen = |id: &TableId| {
+                self.may(Permission::SqlRead)
+                    && !catalog.table(*id).is_internal()
+                    && !rights.is_kept_from(catalog, *id)
+            };
+            let ids = (0..=TableId::MAX).take(catalog.tables.len()).filter(is_seen);
+            let computed =
+                (COMPUTED_OIDS..).zip(super::tables()).map(|(next_oid, (namespace, table))| Relation {
+                    oid: if table.oid == 0 { next_oid } else { table.oid },
+                    name: table.name.to_string(),
+                    namespace,
+                    kind: Kind::View(None),
+                    attributes: table.columns().map(Attribute::computed).collect(),
+                    table: None,
+                    description: None,
+                });
+            let views = catalog.query_views.iter().filter(|_| self.may(Permission::SqlRead));
+            let views = views.filter_map(|view| query_view(catalog, view));
+            let mut relations: Vec<Relation> =
+                computed.chain(ids.flat_map(|id| stored(catalog, id))).chain(views).collect();
+            relations.sort_by_key(|relation| relation.oid);
+            relations
+        })
+    }
+
+    pub(super) fn relation(&self, oid: i64) -> Option<&Relation> {
+        let relations = self.relations();
+        relations
+            .binary_search_by_key(&oid, |relation| relation.oid)
+            .ok()
+            .map(|position| &relations[position])
+    }
+
+    /// `name`: its parts, of which the last is the relation's own.
+    pub(super) fn relation_named(&self, name: &[String]) -> Option<&Relation> {
+        let (name, qualifiers) = name.split_last()?;
+        let namespace = match qualifiers.last() {
+            Some(schema) => Some(NAMESPACES.into_iter().find(|namespace| namespace.name == schema)?),
+            None => None,
+        };
+        // The user's tables have the highest numbers, and come first.
+        self.relations().iter().rev().find(|relation| {
+            relation.name.eq_ignore_ascii_case(name)
+                && namespace.map_or(relation.is_visible(), |namespace| namespace == relation.namespace)
+        })
+    }
+
+    pub(super) fn indexes(&self) -> impl Iterator<Item = (&Relation, &Index)> {
+        self.relations().iter().filter_map(|relation| Some((relation, relation.index()?)))
+    }
+
+    pub(super) fn constraints(&self) -> impl Iterator<Item = (&Relation, &Index, Constraint)> {
+        self.indexes().filter_map(|(relation, index)| Some((relation, index, index.constraint?)))
+    }
+
+    pub(super) fn has_index(&self, table: &Relation) -> bool {
+        self.relation(table.oid + 1).is_some_and(|next| next.index().is_some())
+    }
+
+    /// How many rows it has and what they take, as the partitions have last told.
+    pub(super) fn usage(&self, relation: &Relation) -> Option<&TableStatus> {
+        self.storage().tables.get(usize::from(relation.table?))
+    }
+
+    /// What the caller may do with its rows, with the letters of an ACL.
+    pub(super) fn privileges(&self, relation: &Relation) -> &'static [(char, &'static str)] {
+        const ALL: [(char, &str); 5] =
+            [('r', "SELECT"), ('a', "INSERT"), ('w', "UPDATE"), ('d', "DELETE"), ('D', "TRUNCATE")];
+        match relation.table.map(|id| &self.registry.catalog().table(id).kind) {
+            Some(TableKind::Table(_)) if self.may(Permission::Sql) => &ALL,
+            Some(TableKind::Stream { .. }) if self.may(Permission::Sql) => &ALL[..2],
+            _ => &ALL[..1],
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The procedures that a caller may call, and the users and roles that he may know of, with the numbers that
+//! PostgreSQL would give them. It never knows: a password's keys, a procedure's code.
+
+use super::{CatalogContext, OWNER, OWNER_OID, relations::quote_name};
+use crate::types;
+use tollgate_node::security::accounts::Accounts;
+use tollgate_registry::{
+    privileges::{Grant, Permission},
+    registry::RegisteredProcedure,
+};
+
+const PROCEDURE_OIDS: i64 = 6 << 28;
+const ROLE_OIDS: i64 = 7 << 28;
+
+pub(super) struct Routine {
+    pub(super) oid: i64,
+    pub(super) name: String,
+    /// Names, and the numbers of their types.
+    pub(super) parameters: Vec<(String, u32)>,
+    /// `None`: it is compiled.
+    pub(super) sql: Option<String>,
+}
+
+impl Routine {
+    /// As CREATE PROCEDURE of PostgreSQL has them.
+    pub(super) fn parameter_list(&self) -> String {
+        let parameter = |(name, oid): &(String, u32)| {
+            format!("IN {} {}", quote_name(name), types::format(*oid, -1).unwrap_or_default())
+        };
+        self.parameters.iter().map(parameter).collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// PostgreSQL has one kind for users and roles.
+pub(super) struct Role {
+    pub(super) oid: i64,
+    pub(super) name: String,
+    pub(super) is_admin: bool,
+    pub(super) can_log_in: bool,
+    /// The numbers of the roles that it has.
+    pub(super) memberships: Vec<i64>,
+}
+
+/// Nothing but its name stays of a user, so the number comes of that. A role may have the name of a user.
+fn role_oid(name: &str, is_user: bool) -> i64 {
+    ROLE_OIDS + i64::from(crc32c::crc32c(name.as_bytes()) >> 5 << 1) + i64::from(is_user)
+}
+
+fn is_admin(accounts: &Accounts, role: &str) -> bool {
+    accounts.grants_of(role).is_some_and(|grants| grants.contains(&Grant::Permission(Permission::Admin)))
+}
+
+impl CatalogContext {
+    fn as_routine(&self, registered: &RegisteredProcedure) -> Option<Routine> {
+        let (catalog, procedure) = (self.registry.catalog(), &registered.procedure);
+        let is_clients = !procedure.internal && !procedure.name.starts_with('@') && !registered.is_former();
+        if !is_clients
+            || registered.default_of(catalog).is_some()
+            || !self.viewer.caller.rights().may_call(catalog, registered)
+        {
+            return None;
+        }
+        let parameters = procedure.parameters.iter();
+        let declaration =
+            catalog.procedures.iter().find(|known| known.name.eq_ignore_ascii_case(&procedure.name));
+        Some(Routine {
+            oid: PROCEDURE_OIDS + i64::from(registered.id),
+            name: procedure.name.to_lowercase(),
+            parameters: parameters
+                .map(|it| (it.name.to_lowercase(), types::of_column(it.column_type).0))
+                .collect(),
+            sql: declaration.and_then(|declaration| declaration.sql.clone()),
+        })
+    }
+
+    pub(super) fn routines(&self) -> impl Iterator<Item = Routine> {
+        self.registry.procedures().iter().filter_map(|registered| self.as_routine(registered))
+    }
+
+    pub(super) fn routine(&self, oid: i64) -> Option<Routine> {
+        self.as_routine(
+            self.registry.procedures().get(usize::try_from(oid.checked_sub(PROCEDURE_OIDS)?).ok()?)?,
+        )
+    }
+
+    pub(super) fn user_oid(&self) -> i64 {
+        role_oid(self.user(), true)
+    }
+
+    /// An administrator sees all of them, anybody else himself and his roles.
+    pub(super) fn roles(&self) -> Vec<Role> {
+        let (accounts, sees_all) = (self.context.security.accounts(), self.may(Permission::Admin));
+        let user = |name: &str, roles: &[String], is_admin, can_log_in| Role {
+            oid: role_oid(name, true),
+            name: name.to_string(),
+            is_admin,
+            can_log_in,
+            memberships: roles.iter().map(|role| role_oid(role, false)).collect(),
+        };
+        let own_roles = self.viewer.caller.rights().roles();
+        let mut all = vec![
+            Role { oid: OWNER_OID, ..user(OWNER, &[], false, false) },
+            user(self.user(), own_roles, sees_all, true),
+        ];
+        for (name, other) in accounts.users.iter().filter(|(name, _)| sees_all && *name != self.user()) {
+            let is_admin = other.roles.iter().any(|role| is_admin(&accounts, role));
+            all.push(user(name, &other.roles, is_admin, !other.disabled));
+        }
+        for name in accounts.role_names().filter(|name| sees_all || own_roles.iter().any(|own| own == name)) {
+            all.push(Role {
+                oid: role_oid(name, false),
+                ..user(name, &[], is_admin(&accounts, name), false)
+            });
+        }
+        all
+    }
+}

@@ -1,0 +1,48 @@
+//! The schema `tollgate`: what this server has and PostgreSQL has no table for. Each has rows only for those
+//! who may ask for the same over HTTP. It never knows: rows of the user's tables.
+
+use super::{
+    CatalogContext,
+    table::{Row, Table, row, table},
+};
+use tollgate_registry::privileges::Permission;
+
+pub(super) const TABLES: &[Table] = &[
+    table("partitions", 0, "partition_id int4, table_name, row_count int8, bytes int8", partitions),
+    table("rules", 0, "pack, policy, rule, condition, points int8, action", rules),
+];
+
+fn partitions(facts: &CatalogContext) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for partition in facts.storage().partitions.iter().filter(|_| facts.may(Permission::Monitor)) {
+        for usage in &partition.tables {
+            let relation = facts.relations().iter().find(|relation| relation.table == Some(usage.id));
+            rows.extend(relation.map(|relation| {
+                row! {
+                    partition_id: i64::from(partition.partition),
+                    table_name: relation.name.as_str(),
+                    row_count: usage.rows as i64,
+                    bytes: (usage.row_bytes + usage.tail_bytes + usage.index_bytes) as i64,
+                }
+            }));
+        }
+    }
+    rows
+}
+
+fn rules(facts: &CatalogContext) -> Vec<Row> {
+    let policies = facts.registry.policies().iter().filter(|_| facts.may(Permission::Decisions));
+    let rows = policies.flat_map(|policy| {
+        policy.logic.rules.iter().map(|rule| {
+            row! {
+                pack: policy.id.pack.as_str(),
+                policy: policy.id.name.as_str(),
+                rule: rule.name.as_str(),
+                condition: rule.when.as_str(),
+                points: rule.points,
+                action: rule.action.as_deref(),
+            }
+        })
+    });
+    rows.collect()
+}

@@ -1,0 +1,90 @@
+//! Rows as `COPY … TO STDOUT` writes them: text, CSV or binary. It never knows: where they come from.
+
+use crate::{message::Format, value};
+use tollgate_sql::{Column, Datum, SqlType};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum CopyFormat {
+    #[default]
+    Text,
+    Csv,
+    Binary,
+}
+
+/// What is `None` is as the format has it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CopyOptions {
+    pub(crate) format: CopyFormat,
+    pub(crate) has_header: bool,
+    pub(crate) delimiter: Option<u8>,
+    pub(crate) null: Option<String>,
+    pub(crate) quote: Option<u8>,
+    pub(crate) escape: Option<u8>,
+    pub(crate) quotes_all: bool,
+}
+
+/// The signature, no flags and no extension.
+pub(crate) const BINARY_HEAD: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
+pub(crate) const BINARY_END: &[u8] = b"\xff\xff";
+
+impl CopyOptions {
+    pub(crate) fn write_header(&self, out: &mut Vec<u8>, columns: &[Column]) {
+        let names: Vec<Datum> = columns.iter().map(|column| Datum::text(&column.name)).collect();
+        self.write_line(out, names.iter().map(|name| (name, SqlType::Text)));
+    }
+
+    pub(crate) fn write_row(&self, out: &mut Vec<u8>, row: &[Datum], columns: &[Column]) {
+        let cells = row.iter().zip(columns.iter().map(|column| column.sql_type));
+        if self.format != CopyFormat::Binary {
+            return self.write_line(out, cells);
+        }
+        out.extend((row.len() as u16).to_be_bytes());
+        cells.for_each(|(datum, sql_type)| value::write(out, datum, sql_type, Format::Binary));
+    }
+
+    fn write_line<'a>(&self, out: &mut Vec<u8>, cells: impl Iterator<Item = (&'a Datum, SqlType)>) {
+        let is_csv = self.format == CopyFormat::Csv;
+        let delimiter = self.delimiter.unwrap_or(if is_csv { b',' } else { b'\t' });
+        let null = self.null.as_deref().unwrap_or(if is_csv { "" } else { "\\N" }).as_bytes();
+        let mut text = Vec::new();
+        for (position, (datum, sql_type)) in cells.enumerate() {
+            out.extend((position > 0).then_some(delimiter));
+            text.clear();
+            value::write_text(&mut text, datum, sql_type);
+            if datum.is_null() {
+                out.extend(null);
+            } else if is_csv {
+                self.write_csv(out, &text, delimiter, null);
+            } else {
+                write_escaped(out, &text, delimiter);
+            }
+        }
+        out.push(b'\n');
+    }
+
+    fn write_csv(&self, out: &mut Vec<u8>, text: &[u8], delimiter: u8, null: &[u8]) {
+        let quote = self.quote.unwrap_or(b'"');
+        let escape = self.escape.unwrap_or(quote);
+        let is_special = |byte: &u8| [delimiter, quote, b'\n', b'\r'].contains(byte);
+        // A line of `\.` ends the data for whoever reads it with COPY.
+        if !self.quotes_all && text != null && text != b"\\." && !text.iter().any(is_special) {
+            return out.extend(text);
+        }
+        out.push(quote);
+        for &byte in text {
+            out.extend((byte == quote || byte == escape).then_some(escape));
+            out.push(byte);
+        }
+        out.push(quote);
+    }
+}
+
+fn write_escaped(out: &mut Vec<u8>, text: &[u8], delimiter: u8) {
+    for &byte in text {
+        match byte {
+            8..=13 => out.extend([b'\\', b"btnvfr"[usize::from(byte - 8)]]),
+            _ if byte == b'\\' || byte == delimiter => out.extend([b'\\', byte]),
+            _ => out.push(byte),
+        }
+    }
+}

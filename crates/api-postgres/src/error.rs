@@ -1,0 +1,89 @@
+//! What a client is told when something fails: a SQLSTATE for its program, and a sentence for its user. It
+//! never knows: how that is framed.
+
+use tollgate_sys::memory_pool::OutOfMemory;
+
+/// A SQLSTATE of PostgreSQL's appendix A.
+pub(crate) type Code = &'static str;
+
+pub(crate) mod code {
+    use super::Code;
+
+    pub(crate) const WARNING: Code = "01000";
+    pub(crate) const PROTOCOL_VIOLATION: Code = "08P01";
+    pub(crate) const NOT_SUPPORTED: Code = "0A000";
+    pub(crate) const DATA_EXCEPTION: Code = "22000";
+    pub(crate) const OUT_OF_RANGE: Code = "22003";
+    pub(crate) const DIVISION_BY_ZERO: Code = "22012";
+    pub(crate) const NOT_UTF8: Code = "22021";
+    pub(crate) const INVALID_VALUE: Code = "22023";
+    pub(crate) const INVALID_TEXT: Code = "22P02";
+    pub(crate) const INVALID_BINARY: Code = "22P03";
+    pub(crate) const CONSTRAINT_VIOLATION: Code = "23000";
+    pub(crate) const NOT_NULL_VIOLATION: Code = "23502";
+    pub(crate) const UNIQUE_VIOLATION: Code = "23505";
+    pub(crate) const ACTIVE_TRANSACTION: Code = "25001";
+    pub(crate) const READ_ONLY_TRANSACTION: Code = "25006";
+    pub(crate) const NO_TRANSACTION: Code = "25P01";
+    pub(crate) const FAILED_TRANSACTION: Code = "25P02";
+    pub(crate) const UNKNOWN_STATEMENT: Code = "26000";
+    pub(crate) const INVALID_AUTHORIZATION: Code = "28000";
+    pub(crate) const INVALID_PASSWORD: Code = "28P01";
+    pub(crate) const UNKNOWN_CURSOR: Code = "34000";
+    pub(crate) const UNKNOWN_SAVEPOINT: Code = "3B001";
+    pub(crate) const SERIALIZATION_FAILURE: Code = "40001";
+    pub(crate) const COMPLETION_UNKNOWN: Code = "40003";
+    pub(crate) const INSUFFICIENT_PRIVILEGE: Code = "42501";
+    pub(crate) const SYNTAX: Code = "42601";
+    pub(crate) const UNKNOWN_COLUMN: Code = "42703";
+    pub(crate) const UNKNOWN_OBJECT: Code = "42704";
+    pub(crate) const TYPE_MISMATCH: Code = "42804";
+    pub(crate) const UNKNOWN_FUNCTION: Code = "42883";
+    pub(crate) const UNKNOWN_TABLE: Code = "42P01";
+    pub(crate) const DUPLICATE_CURSOR: Code = "42P03";
+    pub(crate) const DUPLICATE_STATEMENT: Code = "42P05";
+    pub(crate) const INVALID_DEFINITION: Code = "42P17";
+    pub(crate) const INSUFFICIENT_RESOURCES: Code = "53000";
+    pub(crate) const OUT_OF_MEMORY: Code = "53200";
+    pub(crate) const TOO_MANY_CONNECTIONS: Code = "53300";
+    pub(crate) const LIMIT_EXCEEDED: Code = "54000";
+    pub(crate) const FIXED_SETTING: Code = "55P02";
+    pub(crate) const QUERY_CANCELLED: Code = "57014";
+    pub(crate) const SHUTDOWN: Code = "57P01";
+    pub(crate) const CANNOT_CONNECT_NOW: Code = "57P03";
+    pub(crate) const INTERNAL: Code = "XX000";
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
+#[error("{message}")]
+pub struct Error {
+    pub(crate) code: std::borrow::Cow<'static, str>,
+    pub(crate) message: String,
+    /// In characters of the text that the client has sent, from 1.
+    pub(crate) position: Option<usize>,
+    /// The connection ends with it.
+    pub(crate) is_fatal: bool,
+}
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+impl Error {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Error {
+        Error { code: code.into(), message: message.into(), position: None, is_fatal: false }
+    }
+
+    pub(crate) fn fatal(code: Code, message: impl Into<String>) -> Error {
+        Error { is_fatal: true, ..Error::new(code, message) }
+    }
+
+    /// The same error about a part of a text, which has so many characters before it.
+    pub(crate) fn behind(self, characters: usize) -> Error {
+        Error { position: self.position.map(|position| position + characters), ..self }
+    }
+}
+
+impl From<OutOfMemory> for Error {
+    fn from(error: OutOfMemory) -> Error {
+        Error::new(code::OUT_OF_MEMORY, error.to_string())
+    }
+}

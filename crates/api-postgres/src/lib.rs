@@ -1,0 +1,114 @@
+//! The PostgreSQL protocol front end (docs/POSTGRES.md).
+//!
+//! [`message`], `reply` and [`value`] are the codecs. After `login`, a `session` classifies each statement as
+//! a [`command`], handles settings and transaction control itself, and passes the rest to the SQL service.
+//! `catalog` provides `pg_catalog` and `information_schema`.
+
+mod catalog;
+pub mod command;
+mod context;
+mod copy;
+mod error;
+mod link;
+mod login;
+pub mod message;
+mod reply;
+mod session;
+mod sessions;
+mod settings;
+mod tokens;
+mod transaction;
+mod types;
+pub mod value;
+
+pub use context::PostgresContext;
+use error::{Error, code};
+use link::Link;
+use message::StartupPacket;
+use reply::Replies;
+use session::Session;
+use sessions::Sessions;
+use std::{io, sync::Arc, time::Duration};
+use tokio::{io::AsyncWriteExt, net::TcpListener, sync::watch};
+use tollgate_config::limits;
+use tollgate_node::{
+    peers::relay::Service,
+    ports::{
+        client::Client,
+        port::{Reason, RejectMessages},
+    },
+};
+
+/// Accepts connections until the task is ended.
+pub async fn serve(listener: TcpListener, context: Arc<PostgresContext>) {
+    let mut no_place = Replies::default();
+    no_place.error(&Error::fatal(code::TOO_MANY_CONNECTIONS, "too many connections (limits.connections)"));
+    let farewells = RejectMessages { no_place: no_place.0.into(), ..RejectMessages::default() };
+    let (port, sessions) = (context.port.clone(), Arc::new(Sessions::default()));
+    // The sender goes with this task, which tells all sessions.
+    let (_sender, service) = watch::channel(());
+    let serve = move |client| connection(client, context.clone(), sessions.clone(), service.clone());
+    port.accept(listener, farewells, serve).await;
+}
+
+async fn in_time<T>(part: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let outcome = tokio::time::timeout(Duration::from_millis(limits::LOGIN_MAX_MS), part).await;
+    outcome.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the login did not come in time"))?
+}
+
+async fn connection(
+    client: Client,
+    context: Arc<PostgresContext>,
+    sessions: Arc<Sessions>,
+    mut service: watch::Receiver<()>,
+) -> io::Result<()> {
+    if let Some(channel) = client.channel.clone() {
+        return Session::mirror(context, sessions, client, channel).await;
+    }
+    let (client, opening, packet) = in_time(login::open(client, context.has_tls)).await?;
+    if let Some(cluster) = &context.cluster {
+        // Statements run on the leader, so cancel requests go there. Until all members are upgraded, whole
+        // sessions do, too.
+        let way = match opening {
+            StartupPacket::Startup(_) if cluster.supports_channels() => cluster.route().await.map(|_| None),
+            _ => cluster.way_to_leader(Service::Postgres, &client.voucher).await,
+        };
+        match way {
+            Ok(None) => {}
+            Ok(Some((leader, mut upstream))) => {
+                upstream.write_all(&packet).await?;
+                upstream.flush().await?;
+                return cluster.pass_on(client.stream, leader, upstream).await;
+            }
+            Err(no_route) => {
+                Link::new(client.stream)
+                    .close(Error::new(code::CANNOT_CONNECT_NOW, no_route.to_string()))
+                    .await;
+                return Ok(());
+            }
+        }
+    }
+    let startup = match opening {
+        StartupPacket::Startup(startup) => startup,
+        StartupPacket::Cancel(key) => {
+            sessions.cancel(key);
+            return Ok(());
+        }
+        StartupPacket::TlsRequest | StartupPacket::GssRequest => unreachable!("`open` answers these"),
+    };
+    let mut link = Link::new(client.stream);
+    let memory = context.memory_pool.unauthenticated_reservation();
+    match in_time(login::log_in(&mut link, &context.security, &startup, &client.voucher, memory)).await? {
+        Ok(caller) => {
+            client.place.logged_in();
+            let stop = async move { while service.changed().await.is_ok() {} };
+            let session = Session::new(context, sessions, link, client.place, caller, &startup);
+            session.run(&startup, client.is_relayed, stop).await
+        }
+        Err(refusal) => {
+            client.place.refuse(Reason::Login, &refusal.message);
+            link.close(refusal).await;
+            Ok(())
+        }
+    }
+}

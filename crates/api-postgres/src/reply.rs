@@ -1,0 +1,152 @@
+//! What the server sends: from messages to bytes. It never knows: sockets, when a message is due.
+
+use crate::{
+    error::{Code, Error},
+    message::{CancelKey, Format, Formats},
+};
+
+/// Messages that wait to be written.
+#[derive(Default)]
+pub(crate) struct Replies(pub(crate) Vec<u8>);
+
+/// A column as a client is told of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Field {
+    pub(crate) name: String,
+    pub(crate) type_oid: u32,
+    /// -1: it varies.
+    pub(crate) type_bytes: i16,
+    /// -1: there is none.
+    pub(crate) type_modifier: i32,
+}
+
+/// Messages that have nothing but their type.
+#[derive(Clone, Copy)]
+#[repr(u8)]
+pub(crate) enum Signal {
+    ParseComplete = b'1',
+    BindComplete = b'2',
+    CloseComplete = b'3',
+    CopyDone = b'c',
+    EmptyQuery = b'I',
+    NoData = b'n',
+    PortalSuspended = b's',
+}
+
+/// The steps of a login.
+#[derive(Clone, Copy)]
+pub(crate) enum Authentication {
+    Done = 0,
+    Mechanisms = 10,
+    Challenge = 11,
+    ServerProof = 12,
+}
+
+/// Writes bytes behind their length. `own`: how many bytes of its own the length counts.
+pub(crate) fn with_length(out: &mut Vec<u8>, own: usize, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = out.len();
+    out.extend([0; 4]);
+    write(out);
+    let length = (out.len() - start - 4 + own) as u32;
+    out[start..start + 4].copy_from_slice(&length.to_be_bytes());
+}
+
+/// A zero ends a text, so none may be in it.
+fn text(out: &mut Vec<u8>, text: &str) {
+    out.extend(text.bytes().filter(|&byte| byte != 0));
+    out.push(0);
+}
+
+impl Replies {
+    pub(crate) fn message(&mut self, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
+        self.0.push(kind);
+        with_length(&mut self.0, 4, write);
+    }
+
+    pub(crate) fn signal(&mut self, signal: Signal) {
+        self.message(signal as u8, |_| {});
+    }
+
+    pub(crate) fn authentication(&mut self, step: Authentication, bytes: &[u8]) {
+        self.message(b'R', |out| {
+            out.extend((step as i32).to_be_bytes());
+            out.extend(bytes);
+        });
+    }
+
+    /// Tells a client of a later version that 3.0 is spoken, and which of its options are not known.
+    pub(crate) fn older_version(&mut self, options: &[&str]) {
+        self.message(b'v', |out| {
+            out.extend((3_i32 << 16).to_be_bytes());
+            out.extend((options.len() as i32).to_be_bytes());
+            options.iter().for_each(|option| text(out, option));
+        });
+    }
+
+    pub(crate) fn cancel_key(&mut self, key: CancelKey) {
+        self.message(b'K', |out| out.extend([key.process, key.secret].map(i32::to_be_bytes).as_flattened()));
+    }
+
+    pub(crate) fn setting(&mut self, name: &str, value: &str) {
+        self.message(b'S', |out| [name, value].iter().for_each(|part| text(out, part)));
+    }
+
+    pub(crate) fn ready(&mut self, transaction_status: u8) {
+        self.message(b'Z', |out| out.push(transaction_status));
+    }
+
+    pub(crate) fn complete(&mut self, tag: &str) {
+        self.message(b'C', |out| text(out, tag));
+    }
+
+    pub(crate) fn parameter_types(&mut self, types: &[u32]) {
+        self.message(b't', |out| {
+            out.extend((types.len() as u16).to_be_bytes());
+            out.extend(types.iter().flat_map(|oid| oid.to_be_bytes()));
+        });
+    }
+
+    pub(crate) fn fields(&mut self, fields: &[Field], formats: &Formats) {
+        self.message(b'T', |out| {
+            out.extend((fields.len() as u16).to_be_bytes());
+            for (position, field) in fields.iter().enumerate() {
+                text(out, &field.name);
+                // No table and no column of one is named as its source.
+                out.extend([0; 6]);
+                out.extend(field.type_oid.to_be_bytes());
+                out.extend(field.type_bytes.to_be_bytes());
+                out.extend(field.type_modifier.to_be_bytes());
+                out.extend((formats.of(position) as i16).to_be_bytes());
+            }
+        });
+    }
+
+    pub(crate) fn copy_begins(&mut self, format: Format, columns: usize) {
+        self.message(b'H', |out| {
+            out.push(format as u8);
+            out.extend((columns as u16).to_be_bytes());
+            (0..columns).for_each(|_| out.extend((format as i16).to_be_bytes()));
+        });
+    }
+
+    pub(crate) fn error(&mut self, error: &Error) {
+        let severity = if error.is_fatal { "FATAL" } else { "ERROR" };
+        self.report(b'E', severity, &error.code, &error.message, error.position);
+    }
+
+    pub(crate) fn warning(&mut self, code: Code, message: &str) {
+        self.report(b'N', "WARNING", code, message, None);
+    }
+
+    fn report(&mut self, kind: u8, severity: &str, code: &str, message: &str, position: Option<usize>) {
+        let position = position.map(|position| position.to_string());
+        let fields = [(b'S', severity), (b'V', severity), (b'C', code), (b'M', message)];
+        self.message(kind, |out| {
+            for (field, value) in fields.into_iter().chain(position.as_deref().map(|at| (b'P', at))) {
+                out.push(field);
+                text(out, value);
+            }
+            out.push(0);
+        });
+    }
+}

@@ -1,0 +1,312 @@
+//! Runs a session's statements on the leader. The session stays on the node that the client connected to, so
+//! its settings, prepared statements and cursors survive a failover. The leader keeps a stateless mirror of
+//! it, which cancel requests and `pg_stat_activity` find.
+
+use super::{
+    Session,
+    codec::{self, WireColumns, WireType},
+    engine::{Arguments, Mode, Output},
+};
+use crate::{
+    PostgresContext,
+    command::Sql,
+    error::{Error, Result, code},
+    link::Link,
+    message::{CancelKey, Startup},
+    sessions::Sessions,
+    settings::Settings,
+};
+use serde::{Deserialize, Serialize};
+use std::{io, sync::Arc, time::Duration};
+use tollgate_config::limits;
+use tollgate_engine::{
+    failure::{Failure, FailureKind},
+    forwarding::Channel,
+};
+use tollgate_node::{
+    calls::forwarded,
+    peers::{
+        cluster::Cluster,
+        forwarding::Upstream,
+        relay::Service,
+        ticket::{Ticket, response_lost},
+    },
+    ports::client::Client,
+    security::Origin,
+};
+use tollgate_schema::codec::Cursor;
+use tollgate_services::sql::{Description, StatementResult};
+use tollgate_sql::{Datum, ResultSet};
+use tollgate_sys::{clock, memory_pool::Reservation};
+
+/// The message type of a [`Statement`] or a [`Reply`].
+const JSON: u8 = b'J';
+/// The message type of a statement's parameters or of one result row.
+const VALUES: u8 = b'V';
+
+#[derive(Serialize, Deserialize)]
+struct Statement {
+    request: u64,
+    mode: Mode,
+    sql: Sql,
+    types: Vec<WireType>,
+    key: CancelKey,
+    database: String,
+    settings: Vec<(String, String)>,
+    is_in_transaction: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Reply {
+    Description(Vec<WireType>, Option<WireColumns>),
+    /// The rows of all results follow.
+    Answers(Vec<AnswerHead>),
+    Error(Error),
+    /// The statement failed after the channel closed. The log shows whether it committed.
+    ChannelClosed,
+}
+
+#[derive(Serialize, Deserialize)]
+enum AnswerHead {
+    Rows(WireColumns, usize),
+    Change(u64),
+    SchemaChange,
+}
+
+/// A session's connection to its mirror.
+pub(super) struct Remote(Link, Upstream);
+
+impl Session {
+    /// Runs a statement on the leader exactly once.
+    pub(super) async fn forward(
+        &mut self,
+        cluster: &Cluster,
+        mode: Mode,
+        sql: &Sql,
+        arguments: &Arguments,
+    ) -> Result<Output> {
+        let mut ticket = Ticket::new(cluster, false);
+        let statement = Statement {
+            request: ticket.request(),
+            mode,
+            sql: sql.clone(),
+            types: arguments.types.iter().copied().map(WireType).collect(),
+            key: self.registration.key,
+            database: self.database.clone(),
+            settings: self.settings.overrides(),
+            is_in_transaction: self.transaction.is_open(),
+        };
+        loop {
+            let Remote(mut link, upstream) = self.connect(cluster, &ticket).await?;
+            ticket.running_since = Some(clock::now());
+            let disconnect = self.link.disconnect();
+            let reply = tokio::select! {
+                reply = self.exchange(&mut link, &statement, &arguments.values) => reply.ok(),
+                () = cluster.lost(upstream.leader) => None,
+                // Dropping the link cancels the statement on the leader.
+                () = disconnect.wait() => {
+                    return Err(Error::fatal(code::COMPLETION_UNKNOWN, "the client has disconnected"));
+                }
+            };
+            match reply {
+                Some(Some(outcome)) => {
+                    self.remote = Some(Remote(link, upstream));
+                    return outcome.map_err(|error| {
+                        if ticket.has_committed() { error_of(response_lost()) } else { error }
+                    });
+                }
+                Some(None) => ticket.running_since = None,
+                None => {}
+            }
+            drop(link);
+            ticket.end_attempt(cluster.resolve(&upstream).await).map_err(error_of)?;
+        }
+    }
+
+    async fn connect(&mut self, cluster: &Cluster, ticket: &Ticket) -> Result<Remote> {
+        if let Some(remote) = self.remote.take().filter(|remote| !cluster.is_outdated(&remote.1)) {
+            return Ok(remote);
+        }
+        let voucher = self.caller.voucher(self.place.peer);
+        let opened =
+            cluster.open_upstream(Service::Postgres, Some(&voucher), ticket.receipts(), clock::now());
+        let (stream, upstream) = opened.await.map_err(|no_route| error_of(ticket.give_up(no_route)))?;
+        Ok(Remote(Link::new(stream), upstream))
+    }
+
+    /// Returns `None` for [`Reply::ChannelClosed`].
+    async fn exchange(
+        &self,
+        link: &mut Link,
+        statement: &Statement,
+        values: &[Datum],
+    ) -> io::Result<Option<Result<Output>>> {
+        let mut buffer = self.context.memory_pool.reservation();
+        write_json(link, statement)?;
+        link.replies.message(VALUES, |out| codec::write_values(out, values));
+        link.flush().await?;
+        Ok(Some(match serde_json::from_slice(&receive(link, JSON, &mut buffer).await?)? {
+            Reply::ChannelClosed => return Ok(None),
+            Reply::Error(error) => Err(error),
+            Reply::Description(types, columns) => {
+                let (parameters, columns) =
+                    (types.into_iter().map(|it| it.0).collect(), columns.map(Vec::from));
+                Ok(Output {
+                    description: Description { parameters, columns, ..Description::default() },
+                    answers: Vec::new(),
+                })
+            }
+            Reply::Answers(heads) => self
+                .receive_answers(link, heads)
+                .await?
+                .map(|answers| Output { answers, ..Output::default() }),
+        }))
+    }
+
+    async fn receive_answers(
+        &self,
+        link: &mut Link,
+        heads: Vec<AnswerHead>,
+    ) -> io::Result<Result<Vec<StatementResult>>> {
+        let mut answers = Vec::new();
+        for head in heads {
+            answers.push(match head {
+                AnswerHead::Change(rows) => Ok(StatementResult::Change { rows }),
+                AnswerHead::SchemaChange => Ok(StatementResult::SchemaChange),
+                AnswerHead::Rows(columns, count) => self.receive_rows(link, columns, count).await?,
+            });
+        }
+        let has_written = answers.iter().any(|answer| matches!(answer, Ok(StatementResult::Change { .. })));
+        Ok(Result::from_iter(answers).map_err(|error| match has_written {
+            true => Error::new(code::COMPLETION_UNKNOWN, format!("{error} (all statements are committed)")),
+            false => error,
+        }))
+    }
+
+    /// Reads a result to its end, even if it does not fit into this node's request memory.
+    async fn receive_rows(
+        &self,
+        link: &mut Link,
+        columns: WireColumns,
+        count: usize,
+    ) -> io::Result<Result<StatementResult>> {
+        let mut result = Ok((Vec::new(), self.context.memory_pool.reservation()));
+        let mut buffer = self.context.memory_pool.reservation();
+        for _ in 0..count {
+            let row = receive_values(link, &mut buffer).await?;
+            result = result.and_then(|(mut rows, mut memory)| {
+                let bytes = size_of_val(&row) + row.iter().map(Datum::bytes).sum::<usize>();
+                rows.push(row);
+                memory.try_resize(memory.bytes() + bytes).map(|()| (rows, memory))
+            });
+            tokio::task::consume_budget().await;
+        }
+        Ok(match result {
+            Ok((rows, memory)) => Ok(StatementResult::Rows {
+                rows: ResultSet { columns: columns.into(), rows },
+                age: Duration::ZERO,
+                memory,
+            }),
+            Err(error) => Err(Error::new(code::INSUFFICIENT_RESOURCES, error.to_string())),
+        })
+    }
+
+    /// Serves the mirror of a follower's session until the follower disconnects.
+    pub(crate) async fn mirror(
+        context: Arc<PostgresContext>,
+        sessions: Arc<Sessions>,
+        client: Client,
+        channel: Arc<Channel>,
+    ) -> io::Result<()> {
+        let cluster = context.cluster.clone().expect("only a cluster has channels");
+        let Client { stream, place, voucher, .. } = client;
+        let (security, origin) = (&context.security, Origin::new("postgres", voucher.address.ip()));
+        let caller = voucher
+            .user
+            .as_deref()
+            .and_then(|name| security.log_in_vouched(name, voucher.user_id, origin).ok());
+        let caller = caller.unwrap_or_else(|| security.anonymous(origin));
+        let startup = Startup { minor_version: 0, parameters: Vec::new() };
+        place.logged_in();
+        let mut session = Session::new(context, sessions, Link::new(stream), place, caller, &startup);
+        loop {
+            let [mut text_memory, mut values_memory] =
+                [(); 2].map(|()| session.context.memory_pool.reservation());
+            let statement: Statement =
+                serde_json::from_slice(&receive(&mut session.link, JSON, &mut text_memory).await?)?;
+            let _under_way = session.place.under_way();
+            let Statement { request, mode, sql, types, key, database, settings, is_in_transaction } =
+                statement;
+            let types = types.into_iter().map(|it| it.0).collect();
+            let arguments =
+                Arguments { values: receive_values(&mut session.link, &mut values_memory).await?, types };
+            (session.database, session.settings) = (database, Settings::with_overrides(settings));
+            session.registration.adopt(key);
+            session.publish_idle(is_in_transaction);
+            let mut outcome = None;
+            if cluster.is_open(&channel) {
+                let work = async {
+                    session.check_caller()?;
+                    session.run_here(mode, &sql, arguments).await
+                };
+                outcome = Some(
+                    forwarded::scope(Some(forwarded::Request::new(&channel, request, None)), work).await,
+                );
+            }
+            session.publish_idle(is_in_transaction);
+            send_reply(&mut session.link, mode, outcome.filter(|it| it.is_ok() || cluster.is_open(&channel)))
+                .await?;
+        }
+    }
+}
+
+async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>) -> io::Result<()> {
+    let head = |answer: &StatementResult| match answer {
+        StatementResult::Rows { rows, .. } => AnswerHead::Rows(rows.columns[..].into(), rows.rows.len()),
+        StatementResult::Change { rows } => AnswerHead::Change(*rows),
+        StatementResult::SchemaChange => AnswerHead::SchemaChange,
+    };
+    match (outcome, mode) {
+        (None, _) => write_json(link, &Reply::ChannelClosed)?,
+        (Some(Err(error)), _) => write_json(link, &Reply::Error(error))?,
+        (Some(Ok(Output { description, .. })), Mode::Describe) => {
+            let types = description.parameters.into_iter().map(WireType).collect();
+            write_json(link, &Reply::Description(types, description.columns.as_deref().map(Into::into)))?;
+        }
+        (Some(Ok(Output { mut answers, .. })), Mode::Run) => {
+            write_json(link, &Reply::Answers(answers.iter().map(head).collect()))?;
+            for answer in &mut answers {
+                let StatementResult::Rows { rows, .. } = answer else { continue };
+                for row in std::mem::take(&mut rows.rows) {
+                    link.replies.message(VALUES, |out| codec::write_values(out, &row));
+                    link.flush_if_full().await?;
+                }
+            }
+        }
+    }
+    link.flush().await
+}
+
+fn write_json(link: &mut Link, message: &impl Serialize) -> io::Result<()> {
+    let json = serde_json::to_vec(message)?;
+    link.replies.message(JSON, |out| out.extend(json));
+    Ok(())
+}
+
+async fn receive(link: &mut Link, expected: u8, memory: &mut Reservation) -> io::Result<Vec<u8>> {
+    match link.receive(limits::PEER_FRAME_BYTES_MAX, memory).await? {
+        Some((kind, body)) if kind == expected => Ok(body),
+        _ => Err(io::ErrorKind::UnexpectedEof.into()),
+    }
+}
+
+async fn receive_values(link: &mut Link, memory: &mut Reservation) -> io::Result<Vec<Datum>> {
+    codec::read_values(&mut Cursor::new(&receive(link, VALUES, memory).await?), 0).map_err(io::Error::other)
+}
+
+fn error_of(failure: Failure) -> Error {
+    match failure.kind {
+        FailureKind::OutcomeUnknown => Error::new(code::COMPLETION_UNKNOWN, failure.text),
+        _ => Error::new(code::INSUFFICIENT_RESOURCES, failure.text),
+    }
+}

@@ -1,0 +1,116 @@
+//! PostgreSQL's types by their numbers, and which of them stands for each of ours. It never knows: values.
+
+use crate::reply::Field;
+use tollgate_schema::types::Type;
+use tollgate_sql::{Column, SqlType};
+
+pub(crate) const NAME: u32 = 19;
+pub(crate) const TEXT: u32 = 25;
+pub(crate) const OID: u32 = 26;
+pub(crate) const UNKNOWN: u32 = 705;
+const VARCHAR: u32 = 1043;
+
+pub(crate) struct PgType {
+    pub(crate) oid: u32,
+    /// The type of arrays of it.
+    pub(crate) array_oid: u32,
+    /// As `pg_type` has it.
+    pub(crate) name: &'static str,
+    /// As SQL has it.
+    pub(crate) long_name: &'static str,
+    /// -1: it varies.
+    pub(crate) bytes: i16,
+    pub(crate) category: &'static str,
+    /// What a parameter of it becomes.
+    pub(crate) sql_type: SqlType,
+}
+
+const fn pg_type(
+    [oid, array_oid]: [u32; 2],
+    [name, long_name]: [&'static str; 2],
+    bytes: i16,
+    category: &'static str,
+    sql_type: SqlType,
+) -> PgType {
+    PgType { oid, array_oid, name, long_name, bytes, category, sql_type }
+}
+
+/// Of those with the same `sql_type`, the first is the one that clients are told.
+pub(crate) const TYPES: &[PgType] = &[
+    pg_type([16, 1000], ["bool", "boolean"], 1, "B", SqlType::Boolean),
+    pg_type([17, 1001], ["bytea", "bytea"], -1, "U", SqlType::Binary),
+    pg_type([20, 1016], ["int8", "bigint"], 8, "N", SqlType::BigInt),
+    pg_type([21, 1005], ["int2", "smallint"], 2, "N", SqlType::SmallInt),
+    pg_type([23, 1007], ["int4", "integer"], 4, "N", SqlType::Integer),
+    pg_type([TEXT, 1009], ["text", "text"], -1, "S", SqlType::Text),
+    pg_type([701, 1022], ["float8", "double precision"], 8, "N", SqlType::Float),
+    pg_type([1082, 1182], ["date", "date"], 4, "D", SqlType::Date),
+    pg_type([1184, 1185], ["timestamptz", "timestamp with time zone"], 8, "D", SqlType::Timestamp),
+    pg_type([1186, 1187], ["interval", "interval"], 16, "T", SqlType::Interval),
+    pg_type([1700, 1231], ["numeric", "numeric"], -1, "N", SqlType::Decimal),
+    pg_type([18, 1002], ["char", "\"char\""], 1, "Z", SqlType::Text),
+    pg_type([NAME, 1003], ["name", "name"], 64, "S", SqlType::Text),
+    pg_type([OID, 1028], ["oid", "oid"], 4, "N", SqlType::BigInt),
+    pg_type([114, 199], ["json", "json"], -1, "U", SqlType::Text),
+    pg_type([700, 1021], ["float4", "real"], 4, "N", SqlType::Float),
+    pg_type([1042, 1014], ["bpchar", "character"], -1, "S", SqlType::Text),
+    pg_type([VARCHAR, 1015], ["varchar", "character varying"], -1, "S", SqlType::Text),
+    // Procedures are said to give it.
+    pg_type([2249, 2287], ["record", "record"], -1, "P", SqlType::Text),
+    pg_type([1114, 1115], ["timestamp", "timestamp without time zone"], 8, "D", SqlType::Timestamp),
+];
+
+/// The type of that number, or of its elements, and whether it is an array.
+pub(crate) fn find(oid: u32) -> Option<(&'static PgType, bool)> {
+    let found = TYPES.iter().find(|known| known.oid == oid || known.array_oid == oid)?;
+    Some((found, found.array_oid == oid))
+}
+
+/// `Unknown`: the client has left it open, or names a type that there is none of.
+pub(crate) fn sql_type_of(oid: u32) -> SqlType {
+    match find(oid) {
+        Some((element, true)) => element.sql_type.array(),
+        Some((known, false)) => known.sql_type,
+        None => SqlType::Unknown,
+    }
+}
+
+pub(crate) fn oid_of(sql_type: SqlType) -> u32 {
+    match sql_type {
+        SqlType::TinyInt => oid_of(SqlType::SmallInt),
+        SqlType::Array(element) => find(oid_of(*element)).expect("every type has a number").0.array_oid,
+        _ => TYPES.iter().find(|known| known.sql_type == sql_type).map_or(TEXT, |known| known.oid),
+    }
+}
+
+/// The number of a table's column's type, and its modifier, which holds its length or its digits.
+pub(crate) fn of_column(column_type: Type) -> (u32, i64) {
+    match column_type {
+        Type::Varchar { max, .. } => (VARCHAR, i64::from(max) + 4),
+        Type::Decimal => (oid_of(SqlType::Decimal), (38 << 16 | 12) + 4),
+        other => (oid_of(other.into()), -1),
+    }
+}
+
+/// What `format_type` says.
+pub(crate) fn format(oid: u32, modifier: i64) -> Option<String> {
+    let (known, is_array) = find(oid)?;
+    let size = match (known.name, modifier.saturating_sub(4)) {
+        ("varchar" | "bpchar", length @ 0..) => format!("({length})"),
+        ("numeric", digits @ 0..) => format!("({},{})", digits >> 16, digits & 0xffff),
+        _ => String::new(),
+    };
+    Some(format!("{}{size}{}", known.long_name, if is_array { "[]" } else { "" }))
+}
+
+pub(crate) fn bytes_of(oid: u32) -> i16 {
+    find(oid).filter(|(_, is_array)| !is_array).map_or(-1, |(known, _)| known.bytes)
+}
+
+pub(crate) fn field(column: &Column) -> Field {
+    let type_oid = column.declared.map_or_else(|| oid_of(column.sql_type), |declared| of_column(declared).0);
+    // Every decimal has the same digits. Spark would else take it for one with 20 before the point.
+    let type_modifier =
+        if column.sql_type == SqlType::Decimal { of_column(Type::Decimal).1 as i32 } else { -1 };
+    Field { name: column.name.clone(), type_oid, type_bytes: bytes_of(type_oid), type_modifier }
+}

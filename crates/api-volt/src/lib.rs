@@ -1,0 +1,198 @@
+//! The VoltDB protocol front end.
+//!
+//! After login, each connection has a `reader` task and a `writer` task on the network thread. `dispatch`
+//! sends procedure calls to the executors and `@` procedures to `system`, whose results `system_tables`
+//! formats. On a follower, `relay` forwards calls to the leader.
+
+mod batch_call;
+mod call_sink;
+mod context;
+mod dispatch;
+mod parameters;
+mod reader;
+mod relay;
+mod system;
+pub mod system_tables;
+mod upstream;
+mod writer;
+
+pub use context::{SystemContext, VoltContext};
+pub use system::{SystemState, answer_node};
+
+use bytes::BytesMut;
+use std::{io, sync::Arc, time::Duration};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpListener,
+};
+use tollgate_config::limits;
+use tollgate_node::{
+    peers::cluster::Cluster,
+    ports::{
+        client::{Client, ClientIdentity},
+        port::{Reason, RejectMessages},
+    },
+    security::{Caller, LoginError, Origin, PasswordProof, Security},
+};
+use tollgate_protocol::volt::{
+    invocation::HANDLE_STOP_NOTICE,
+    login::{LoginFailure, LoginReply, LoginRequest},
+};
+use tollgate_schema::codec::{
+    frame::{self, Frame},
+    response::{self, Tables},
+};
+use tollgate_services::status::{connections::ConnectionMetrics, identity::NodeIdentity};
+use tollgate_sys::tls::Stream;
+use writer::ConnectionSink;
+
+/// Accepts connections until the task is ended.
+pub async fn serve(listener: TcpListener, context: Arc<VoltContext>, front: Arc<SystemState>) {
+    let [no_place, no_tls] = [LoginFailure::TooManyConnections, LoginFailure::TlsRequired].map(|failure| {
+        let mut farewell = Vec::new();
+        failure.write(&mut farewell);
+        farewell.into()
+    });
+    let port = context.port.clone();
+    port.accept(listener, RejectMessages { no_place, no_tls }, move |client| {
+        connection(client, context.clone(), front.clone())
+    })
+    .await;
+}
+
+/// Lists a connection as long as it lives.
+struct Registration(Arc<VoltContext>, Arc<ConnectionMetrics>);
+
+impl Registration {
+    fn new(context: &Arc<VoltContext>, facts: &Arc<ConnectionMetrics>) -> Registration {
+        context.clients.open(facts);
+        Registration(context.clone(), facts.clone())
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.0.clients.closed(self.1.id);
+    }
+}
+
+/// Has the writer end after what it was given so far, whatever ends the connection.
+struct CloseOnDrop(Arc<ConnectionSink>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.finish();
+    }
+}
+
+async fn connection(client: Client, context: Arc<VoltContext>, front: Arc<SystemState>) -> io::Result<()> {
+    let Client { mut stream, place, voucher, is_relayed, channel } = client;
+
+    let facts = context.clients.accepted(place.peer, stream.socket().local_addr()?);
+    let mut buffer = BytesMut::new();
+    let login_max = Duration::from_millis(limits::LOGIN_MAX_MS);
+    let admit = |login: LoginRequest<'_>| log_in(&context.security, login, &voucher, is_relayed);
+    let login = tokio::time::timeout(login_max, read_login(&mut stream, &mut buffer, admit)).await;
+    let outcome = login.unwrap_or(Ok(Err(LoginFailure::TimedOut)))?;
+    let mut reply = Vec::new();
+    match &outcome {
+        Ok(_) => LoginReply {
+            host_id: context.identity.host_id(),
+            connection_id: facts.id,
+            cluster_start_ms: context.identity.cluster_start_ms,
+            leader_address: [127, 0, 0, 1],
+            build: NodeIdentity::BUILD,
+        }
+        .write(&mut reply),
+        Err(failure) => failure.write(&mut reply),
+    }
+    if let Err(failure) = outcome {
+        if failure == LoginFailure::Authentication {
+            LoginError::delay().await;
+        }
+        let reason = if failure == LoginFailure::TimedOut { Reason::Late } else { Reason::Login };
+        place.refuse(reason, &failure.to_string());
+    }
+    // One write: some clients read this reply with a single read.
+    stream.write_all(&reply).await?;
+    let Ok((version, caller)) = outcome else { return stream.shutdown().await };
+    stream.flush().await?;
+    place.logged_in();
+    let (read_half, write_half) = stream.into_split();
+    let _listed = Registration::new(&context, &facts);
+    let (sink, outgoing) = ConnectionSink::new(context.clone(), facts.clone(), channel);
+    let mut writer = tokio::spawn(writer::write_replies(write_half, outgoing, sink.clone()));
+    let finishing = CloseOnDrop(sink.clone());
+    let mut notice = tokio::task::JoinSet::new();
+    if let Some(cluster) = context.cluster.clone().filter(|_| knows_stop_notice(version)) {
+        notice.spawn(send_stop_notice(cluster, sink.clone()));
+    }
+    let outcome = reader::read_calls(read_half, buffer, sink, &front, facts, &place, caller).await;
+    drop(finishing);
+    // Replies that are on their way still go out to a peer that closed only its sending half.
+    let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
+    if tokio::time::timeout(stall_max, &mut writer).await.is_err() {
+        writer.abort();
+    }
+    outcome
+}
+
+/// Java's clients log in with version 2 from 13 on. Simpler clients would take the notice for the answer to
+/// their call.
+fn knows_stop_notice(login_version: u8) -> bool {
+    login_version >= 2
+}
+
+async fn send_stop_notice(cluster: Arc<Cluster>, sink: Arc<ConnectionSink>) {
+    cluster.drained().await;
+    let mut notice = Vec::new();
+    response::write_success(&mut notice, HANDLE_STOP_NOTICE, Tables { count: 0, bytes: &[] });
+    sink.answer(notice, 0);
+}
+
+/// Who has connected. An open node looks at no password, and a client with a certificate needs no name.
+fn log_in(
+    security: &Arc<Security>,
+    login: LoginRequest<'_>,
+    voucher: &ClientIdentity,
+    is_relayed: bool,
+) -> Option<Caller> {
+    let origin = Origin::new("volt", voucher.address.ip());
+    if let Some(simulator) = security.simulator(voucher, origin) {
+        return Some(simulator);
+    }
+    let vouched = |name: &str| security.log_in_vouched(name, voucher.user_id, origin).ok();
+    match &voucher.user {
+        _ if security.is_open() => Some(security.anonymous(origin)),
+        // Its client has had its answer; if he may not come in by now, each call tells him.
+        user if is_relayed => {
+            Some(user.as_deref().and_then(vouched).unwrap_or_else(|| security.anonymous(origin)))
+        }
+        Some(name) if login.user.is_empty() => vouched(name),
+        _ => security.log_in(login.user, PasswordProof::Password(login.password), origin).ok(),
+    }
+}
+
+/// Reads the login frame, and returns its version and whom `admit` takes it for.
+async fn read_login(
+    stream: &mut Stream,
+    buffer: &mut BytesMut,
+    admit: impl FnOnce(LoginRequest<'_>) -> Option<Caller>,
+) -> io::Result<Result<(u8, Caller), LoginFailure>> {
+    loop {
+        match frame::split(buffer) {
+            Ok(Frame::Whole { body, .. }) => {
+                let login = LoginRequest::read(body)
+                    .and_then(|login| Ok((body[0], admit(login).ok_or(LoginFailure::Authentication)?)));
+                let taken = 4 + body.len();
+                let _ = buffer.split_to(taken);
+                return Ok(login);
+            }
+            Ok(Frame::Partial { missing }) if buffer.len() + missing <= limits::VOLT_LOGIN_BYTES_MAX => {}
+            _ => return Ok(Err(LoginFailure::Malformed)),
+        }
+        if stream.read_buf(buffer).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The reading half of a connection: what one socket read brings becomes one batch for each executor.
+
+use crate::{dispatch::Dispatcher, relay::Relay, system::SystemState, writer::ConnectionSink};
+use bytes::BytesMut;
+use std::{
+    io,
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::io::AsyncReadExt;
+use tollgate_config::limits;
+use tollgate_node::{
+    ports::{client::read_large_frame, port::ConnectionSlot},
+    runtime::mailbox::RunOn,
+    security::Caller,
+};
+use tollgate_protocol::volt::invocation::Invocation;
+use tollgate_schema::codec::frame;
+use tollgate_services::status::connections::ConnectionMetrics;
+use tollgate_sys::{
+    clock,
+    memory_pool::{MemoryPool, Reservation},
+    offload,
+    tls::ReadHalf,
+};
+
+/// Reads calls until the peer stops sending; then waits for the replies that are on their way. `begun`: what
+/// came with the login.
+pub(crate) async fn read_calls(
+    mut socket: ReadHalf,
+    mut begun: BytesMut,
+    sink: Arc<ConnectionSink>,
+    front: &Arc<SystemState>,
+    facts: Arc<ConnectionMetrics>,
+    place: &ConnectionSlot,
+    caller: Caller,
+) -> io::Result<()> {
+    // Whoever never calls takes no large buffer.
+    if begun.is_empty() && socket.read_buf(&mut begun).await? == 0 {
+        return Ok(());
+    }
+    let mut buffer = BytesMut::with_capacity(limits::READ_BYTES);
+    buffer.extend_from_slice(&begun);
+    drop(begun);
+    let voucher = caller.voucher(place.peer);
+    let mut dispatcher = Dispatcher::new(front.clone(), sink.clone(), facts.clone(), caller);
+    let mut relay = Relay::new(sink.context.clone(), sink.clone(), voucher);
+    let mut by = RunOn::NetThread;
+    let mut full_reads = 0;
+    loop {
+        let whole = whole_frames(&buffer)?;
+        // A length that is only claimed takes no memory from others.
+        let is_large = whole.bytes == 0 && buffer.len() >= limits::READ_BYTES / 2;
+        let (bytes, memory) = if is_large {
+            by = RunOn::Owner;
+            let pool = &sink.context.memory_pool;
+            read_large_call(&mut socket, &buffer.split(), whole.missing, pool, &sink).await?.unzip()
+        } else {
+            ((whole.bytes > 0).then(|| buffer.split_to(whole.bytes)), None)
+        };
+        if let Some(bytes) = bytes {
+            facts.bytes_read.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+            let received_us = clock::stopwatch_us();
+            place.called_at(received_us);
+            let length = bytes.len();
+            let dispatch = pin!(async {
+                match &mut relay {
+                    Some(relay) => relay.dispatch(&mut dispatcher, bytes, by, received_us).await,
+                    None => dispatcher.dispatch(bytes, by, received_us).await,
+                }
+            });
+            offload::if_large(length, dispatch).await?;
+        }
+        drop(memory);
+        sink.room().await;
+        if sink.is_closed() {
+            return Ok(());
+        }
+        buffer.reserve(limits::READ_BYTES / 4);
+        if socket.read_buf(&mut buffer).await.inspect_err(|_| sink.cancellation.cancel())? == 0 {
+            // The leader learns of it, too.
+            drop(relay);
+            let patience = Duration::from_millis(limits::QUERY_AFTER_HANG_UP_MAX_MS);
+            if tokio::time::timeout(patience, sink.drained()).await.is_err() {
+                sink.cancellation.cancel();
+                sink.drained().await;
+            }
+            return Ok(());
+        }
+        full_reads = if buffer.len() == buffer.capacity() { full_reads + 1 } else { 0 };
+        by = if full_reads > limits::FULL_READS_MAX { RunOn::Owner } else { RunOn::NetThread };
+    }
+}
+
+/// Reads the rest of a large frame once there is memory for it. If there is none, skips the frame, fails its
+/// call and returns `None`.
+async fn read_large_call(
+    socket: &mut ReadHalf,
+    start: &[u8],
+    missing: usize,
+    pool: &MemoryPool,
+    sink: &ConnectionSink,
+) -> io::Result<Option<(BytesMut, Reservation)>> {
+    let (length, mut memory) = (start.len() + missing, pool.reservation());
+    let Err(error) = memory.resize(length).await else {
+        return Ok(Some((read_large_frame(socket, start, length).await?, memory)));
+    };
+    let handle = Invocation::read(&start[4..]).map_err(|_| error)?.handle;
+    tokio::io::copy(&mut socket.take(missing as u64), &mut tokio::io::sink()).await?;
+    sink.expect(1);
+    sink.fail([(handle, error.into())]);
+    Ok(None)
+}
+
+struct CompleteFrames {
+    /// How much of the buffer is whole frames.
+    bytes: usize,
+    /// What the frame behind them still needs.
+    missing: usize,
+}
+
+fn whole_frames(buffer: &[u8]) -> io::Result<CompleteFrames> {
+    let mut rest = buffer;
+    loop {
+        match frame::split(rest) {
+            Ok(frame::Frame::Whole { rest: after, .. }) => rest = after,
+            Ok(frame::Frame::Partial { missing }) => {
+                return Ok(CompleteFrames { bytes: buffer.len() - rest.len(), missing });
+            }
+            Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Calendars and time zones: what clocks show at a moment, and when the unit began that it lies in. Never
+//! knows what time it is; the zones' rules come with the program, not with the machine.
+
+use jiff::{
+    Timestamp,
+    tz::{TimeZone, TimeZoneDatabase},
+};
+use tollgate_schema::timestamp::{Date, MICROS_PER_DAY, date_of, days_since_monday};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Unit {
+    Hour,
+    Day,
+    /// From Monday on.
+    Week,
+    Month,
+    Year,
+}
+
+pub(crate) const UNITS: [(&str, Unit); 5] = [
+    ("hour", Unit::Hour),
+    ("day", Unit::Day),
+    ("week", Unit::Week),
+    ("month", Unit::Month),
+    ("year", Unit::Year),
+];
+
+const MICROS_PER_HOUR: i64 = MICROS_PER_DAY / 24;
+
+impl Unit {
+    /// The first microsecond of the unit around `at_us`, by UTC.
+    pub(crate) fn start_us(self, at_us: i64) -> i64 {
+        let days = at_us.div_euclid(MICROS_PER_DAY);
+        let first_day = match self {
+            Unit::Hour => return at_us.saturating_sub(at_us.rem_euclid(MICROS_PER_HOUR)),
+            Unit::Day => days,
+            Unit::Week => days - days_since_monday(days),
+            Unit::Month => Date { day: 1, ..date_of(at_us) }.to_days(),
+            Unit::Year => Date { day: 1, month: 1, ..date_of(at_us) }.to_days(),
+        };
+        first_day.saturating_mul(MICROS_PER_DAY)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Zone(TimeZone);
+
+impl Zone {
+    /// By its name in the IANA's database, `Europe/Berlin`, or as an offset, `+02:00`.
+    pub fn find(name: &str) -> Option<Zone> {
+        if let Some(offset) = name.strip_prefix(['+', '-']) {
+            let (hours, minutes) = offset.split_once(':')?;
+            let [hours, minutes] = [hours, minutes].map(|digits| digits.parse::<u8>().ok().map(i32::from));
+            let seconds = (hours? * 60 + minutes?) * if name.starts_with('-') { -60 } else { 60 };
+            return jiff::tz::Offset::from_seconds(seconds).ok().map(|offset| Zone(TimeZone::fixed(offset)));
+        }
+        TimeZoneDatabase::bundled().get(name).ok().map(Zone)
+    }
+
+    /// Names of zones, for hints.
+    pub fn names() -> Vec<String> {
+        TimeZoneDatabase::bundled().available().map(|name| name.to_string()).collect()
+    }
+
+    /// What clocks there show more than in UTC. Times before the year -9999 or after 9999 are not shifted.
+    pub fn offset_us(&self, at_us: i64) -> i64 {
+        let offset = Timestamp::from_microsecond(at_us).map(|moment| self.0.to_offset(moment).seconds());
+        offset.map_or(0, |seconds| i64::from(seconds) * 1_000_000)
+    }
+
+    /// The first microsecond of the unit around `at_us`, as people there count.
+    pub(crate) fn start_us(&self, unit: Unit, at_us: i64) -> i64 {
+        let local_us = at_us.saturating_add(self.offset_us(at_us));
+        let start_us = unit.start_us(local_us);
+        if unit == Unit::Hour {
+            let full_hour_us = at_us.saturating_sub(local_us.saturating_sub(start_us));
+            // Clocks that are changed by half an hour begin an hour at half past.
+            let was_changed = self.offset_us(full_hour_us) != self.offset_us(at_us);
+            let change_us = was_changed.then(|| self.last_change_us(at_us)).flatten();
+            return change_us.map_or(full_hour_us, |change_us| change_us.max(full_hour_us));
+        }
+        // Clocks may have been changed since then, and may have jumped over midnight.
+        let Date { year, month, day } = date_of(start_us);
+        let midnight =
+            jiff::civil::Date::new(year as i16, month as i8, day as i8).map(|date| date.at(0, 0, 0, 0));
+        let start = midnight.and_then(|midnight| self.0.to_ambiguous_timestamp(midnight).compatible());
+        start.map_or(start_us, Timestamp::as_microsecond)
+    }
+
+    /// When the clocks were last changed, at `at_us` or before.
+    fn last_change_us(&self, at_us: i64) -> Option<i64> {
+        let next_second = Timestamp::from_second(at_us.div_euclid(1_000_000) + 1).ok()?;
+        Some(self.0.preceding(next_second).next()?.timestamp().as_microsecond())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tollgate_schema::timestamp::parse_timestamp;
+
+    #[test]
+    fn units_begin_where_the_calendar_says() {
+        for (unit, start) in [
+            (Unit::Hour, "2024-02-29 13:00:00"),
+            (Unit::Day, "2024-02-29"),
+            (Unit::Week, "2024-02-26"),
+            (Unit::Month, "2024-02-01"),
+            (Unit::Year, "2024-01-01"),
+        ] {
+            let at = parse_timestamp("2024-02-29 13:14:15.9").unwrap();
+            let start = parse_timestamp(start).unwrap();
+            assert_eq!(unit.start_us(at), start);
+            assert_eq!(unit.start_us(start), start);
+            assert!(unit.start_us(start - 1) < start);
+        }
+    }
+
+    #[test]
+    fn units_begin_when_people_there_say_so() {
+        for (zone, unit, at, start) in [
+            ("Europe/Berlin", Unit::Day, "2026-03-02 23:30:00", "2026-03-02 23:00:00"),
+            ("Europe/Berlin", Unit::Day, "2026-03-02 22:30:00", "2026-03-01 23:00:00"),
+            // The clocks were put forward in the night.
+            ("Europe/Berlin", Unit::Day, "2026-03-29 12:00:00", "2026-03-28 23:00:00"),
+            ("Europe/Berlin", Unit::Month, "2026-04-10 12:00:00", "2026-03-31 22:00:00"),
+            ("Europe/Berlin", Unit::Year, "2026-07-10 12:00:00", "2025-12-31 23:00:00"),
+            // They jumped from midnight to one.
+            ("America/Santiago", Unit::Day, "2026-09-06 12:00:00", "2026-09-06 04:00:00"),
+            ("Asia/Kolkata", Unit::Hour, "2026-03-02 10:45:00", "2026-03-02 10:30:00"),
+            // They jumped from two to half past two, and from two back to half past one.
+            ("Australia/Lord_Howe", Unit::Hour, "2026-10-03 15:45:00", "2026-10-03 15:30:00"),
+            ("Australia/Lord_Howe", Unit::Hour, "2026-10-03 15:30:00", "2026-10-03 15:30:00"),
+            ("Australia/Lord_Howe", Unit::Hour, "2026-04-04 15:15:00", "2026-04-04 15:00:00"),
+            ("+05:30", Unit::Hour, "2026-03-02 10:15:00", "2026-03-02 09:30:00"),
+            ("-08:00", Unit::Day, "2026-03-02 07:15:00", "2026-03-01 08:00:00"),
+        ] {
+            let found = Zone::find(zone).unwrap().start_us(unit, parse_timestamp(at).unwrap());
+            assert_eq!(found, parse_timestamp(start).unwrap(), "{zone} {at}");
+        }
+        for name in ["", "Europe/Berlni", "+2", "+99:00", "-é:00"] {
+            assert!(Zone::find(name).is_none(), "{name}");
+        }
+        assert!(Zone::names().len() > 400);
+    }
+
+    #[test]
+    fn any_time_has_a_start() {
+        let zone = Zone::find("Europe/Berlin").unwrap();
+        for at in [i64::MIN, i64::MIN + 1, -1, 0, i64::MAX] {
+            for (_, unit) in UNITS {
+                assert!(unit.start_us(at) <= at || at < i64::MIN + (400 * MICROS_PER_DAY));
+                zone.start_us(unit, at);
+            }
+        }
+    }
+}

@@ -1,0 +1,336 @@
+//! An entity's earlier events: windows, conditions and what is computed in the end. None of it is ever built
+//! as a list.
+
+use super::{Checked, Checker, Resolved};
+use crate::{
+    calendar::UNITS,
+    code::{Aggregate, LEVELS_MAX, Node, NodeId, Reducer, Step, TooLarge, Window},
+    durations,
+    scalar::{Kind, Scalar},
+    syntax::{Name, Operator, Span, Syntax, SyntaxKind},
+};
+use tollgate_schema::suggest::did_you_mean;
+
+/// Rows of a history, or what they were mapped to, before anything is computed of them.
+#[derive(Clone, Debug)]
+pub(crate) struct Rows {
+    entity: usize,
+    history: usize,
+    windows: Vec<Window>,
+    steps: Vec<Step>,
+    pub(super) element: Option<NodeId>,
+    is_distinct: bool,
+}
+
+/// Everything that can be asked of a history.
+pub(crate) const METHODS: [&str; 19] = [
+    "within",
+    "this",
+    "around",
+    "since",
+    "recent",
+    "session",
+    "filter",
+    "map",
+    "distinct",
+    "size",
+    "sum",
+    "min",
+    "max",
+    "avg",
+    "exists",
+    "all",
+    "exists_one",
+    "first",
+    "last",
+];
+
+impl Checker<'_> {
+    pub(super) fn rows(&self, entity: usize, history: usize) -> Rows {
+        Rows { entity, history, windows: Vec::new(), steps: Vec::new(), element: None, is_distinct: false }
+    }
+
+    /// What is asked of a history.
+    pub(super) fn of_rows(
+        &mut self,
+        mut rows: Rows,
+        function: Name<'_>,
+        arguments: &[Syntax<'_>],
+        span: Span,
+    ) -> Checked<Resolved> {
+        if !METHODS.contains(&function.text) {
+            let hint = match function.text {
+                "count" | "length" | "len" => "; did you mean size?".to_string(),
+                other => did_you_mean(other, METHODS),
+            };
+            return Err(self.error(function.span, format!("a history has no `{}`{hint}", function.text)));
+        }
+        if rows.is_distinct && matches!(function.text, "recent" | "session" | "map") {
+            let message = format!("distinct() comes after {}()", function.text);
+            return Err(self.error(function.span, message));
+        }
+        match function.text {
+            "within" => {
+                let width = self.time_span(function, arguments)?;
+                rows.add(Window::Within(width));
+            }
+            "around" => {
+                let width = self.time_span(function, arguments)?;
+                rows.add(Window::Around(width));
+            }
+            "session" => {
+                let gap = self.time_span(function, arguments)?;
+                rows.add_step(Step::Session(gap));
+            }
+            "this" => {
+                let window = self.calendar_unit(function, arguments)?;
+                rows.add(window);
+            }
+            "since" => {
+                let [time] = arguments else { return Err(self.usage(function, "since(account.opened_at)")) };
+                let node = self.scalar(time)?;
+                if self.builder.code.kind(node) != Kind::Time {
+                    let text = self.text(time.span);
+                    let message = format!("`{text}` is no time; for a time span, write .within(…)");
+                    return Err(self.error(time.span, message));
+                }
+                rows.add(Window::Since(node));
+            }
+            "recent" => {
+                let count = match arguments {
+                    [Syntax { form: SyntaxKind::Integer(count), .. }] => {
+                        u32::try_from(*count).ok().filter(|n| *n > 0)
+                    }
+                    _ => None,
+                };
+                let Some(count) = count else { return Err(self.usage(function, "recent(10)")) };
+                rows.add_step(Step::Recent(count));
+            }
+            "filter" => {
+                let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
+                rows.steps.push(Step::Filter(condition));
+            }
+            "map" => rows.element = Some(self.lambda(&rows, function, arguments, Checker::scalar)?),
+            "distinct" => {
+                let ([], Some(_)) = (arguments, rows.element) else {
+                    return Err(self.usage(function, "map(e, e.merchant_id).distinct()"));
+                };
+                rows.is_distinct = true;
+            }
+            _ => {
+                let node = self.end_of_rows(rows, function, arguments, span)?;
+                // Not the aggregate below it: `all` asks for a row that fails, and `exists_one` counts.
+                self.see(span, node);
+                return Ok(Resolved::Scalar(node));
+            }
+        }
+        Ok(Resolved::Rows(rows))
+    }
+
+    fn end_of_rows(
+        &mut self,
+        mut rows: Rows,
+        function: Name<'_>,
+        arguments: &[Syntax<'_>],
+        span: Span,
+    ) -> Checked<NodeId> {
+        match (function.text, arguments) {
+            ("size", []) => self.aggregate(rows, Reducer::Size, Kind::Integer, span),
+            ("exists", _) => {
+                let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
+                rows.steps.push(Step::Filter(condition));
+                self.aggregate(rows, Reducer::Exists, Kind::Truth, span)
+            }
+            ("all", _) => {
+                let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
+                let fails = self.node(Node::Fails(condition), Kind::Truth, span)?;
+                rows.steps.push(Step::Filter(fails));
+                let exists = self.aggregate(rows, Reducer::Exists, Kind::Truth, span)?;
+                self.node(Node::Not(exists), Kind::Truth, span)
+            }
+            ("exists_one", _) => {
+                let condition = self.lambda(&rows, function, arguments, Checker::truth)?;
+                rows.steps.push(Step::Filter(condition));
+                let size = self.aggregate(rows, Reducer::Size, Kind::Integer, span)?;
+                let one = self.constant(&Scalar::Integer(1), span)?;
+                self.node(Node::CompareIntegers(Operator::Equal, size, one), Kind::Truth, span)
+            }
+            ("sum" | "min" | "max" | "avg" | "last" | "first", _) => {
+                // payments.sum(p, p.cents) is short for payments.map(p, p.cents).sum().
+                if !arguments.is_empty() {
+                    let element = Some(self.lambda(&rows, function, arguments, Checker::scalar)?);
+                    // The least and the greatest are the same however often a value comes.
+                    if rows.is_distinct && rows.element != element && !matches!(function.text, "min" | "max")
+                    {
+                        let origin = self.origin(span);
+                        self.builder.code.mappings_of_distinct.push(origin);
+                    }
+                    rows.element = element;
+                }
+                self.value_of_rows(rows, function, span)
+            }
+            _ => Err(self.usage(function, "size(), or filter(e, …).size()")),
+        }
+    }
+
+    fn value_of_rows(&mut self, rows: Rows, function: Name<'_>, span: Span) -> Checked<NodeId> {
+        let name = function.text;
+        let Some(element) = rows.element else {
+            let message = match name {
+                "last" | "first" => format!("name a column of that event, as in .{name}().amount"),
+                _ => format!("say of what, as in .map(e, e.amount).{name}()"),
+            };
+            return Err(self.error(function.span, message));
+        };
+        let kind = self.builder.code.kind(element);
+        let is_amount = kind.is_number() || kind == Kind::Duration;
+        let (end, result) = match name {
+            "sum" if is_amount => (Reducer::Sum, kind),
+            "avg" if is_amount => {
+                (Reducer::Average, if kind == Kind::Integer { Kind::Decimal } else { kind })
+            }
+            "min" if kind != Kind::Truth => (Reducer::Least, kind),
+            "max" if kind != Kind::Truth => (Reducer::Greatest, kind),
+            "last" => (Reducer::Newest, kind),
+            "first" => (Reducer::Oldest, kind),
+            _ => {
+                let message = format!("there is no {name}() of this: each element is {}", kind.described());
+                return Err(self.error(function.span, message));
+            }
+        };
+        self.aggregate(rows, end, result, span)
+    }
+
+    /// `rows.last().column`
+    pub(super) fn row_member(
+        &mut self,
+        mut rows: Rows,
+        is_newest: bool,
+        name: Name<'_>,
+        span: Span,
+    ) -> Checked<NodeId> {
+        if rows.element.is_some() {
+            return Err(self.error(name.span, format!("this is a single value and has no `{}`", name.text)));
+        }
+        let element = self.column(rows.entity, rows.history, name, 0, span)?;
+        rows.element = Some(element);
+        let end = if is_newest { Reducer::OfNewestRow } else { Reducer::OfOldestRow };
+        let kind = self.builder.code.kind(element);
+        self.aggregate(rows, end, kind, span).inspect(|node| self.see(span, *node))
+    }
+
+    fn aggregate(&mut self, rows: Rows, end: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
+        let described = &self.names.entities[rows.entity].histories[rows.history];
+        let table = self.names.catalog.table(described.table);
+        let time_offset = match table.layout.slots.get(described.time) {
+            Some(tollgate_schema::row::Slot::Fixed { offset }) => *offset,
+            _ => return Err(self.error(span, format!("{} has no time column", described.name))),
+        };
+        let aggregate = Aggregate {
+            entity: rows.entity as u16,
+            history: rows.history as u16,
+            time_offset,
+            windows: rows.windows,
+            steps: rows.steps,
+            element: rows.element,
+            is_distinct: rows.is_distinct,
+            end,
+        };
+        let origin = self.origin(span);
+        self.builder.aggregate(aggregate, kind, origin).map_err(|TooLarge| self.too_large(span))
+    }
+
+    /// The second argument, which may name the row by what the first one says.
+    fn lambda(
+        &mut self,
+        rows: &Rows,
+        function: Name<'_>,
+        arguments: &[Syntax<'_>],
+        check: impl FnOnce(&mut Self, &Syntax<'_>) -> Checked<NodeId>,
+    ) -> Checked<NodeId> {
+        let [Syntax { form: SyntaxKind::Name(name), span, .. }, body] = arguments else {
+            let example = match function.text {
+                "map" => "map(e, e.amount)".to_owned(),
+                "sum" | "min" | "max" | "avg" | "first" | "last" => format!("{}(e, e.amount)", function.text),
+                name => format!("{name}(e, e.amount > 100)"),
+            };
+            return Err(self.usage(function, &example));
+        };
+        if let Some(other) = self.named(name) {
+            let message = format!("`{name}` is {other} already; choose another name for the row");
+            return Err(self.error(*span, message));
+        }
+        if self.depth == LEVELS_MAX {
+            let message = format!("at most {LEVELS_MAX} histories may stand in each other");
+            return Err(self.error(function.span, message));
+        }
+        self.depth += 1;
+        let depth = self.depth;
+        let meaning = match rows.element {
+            Some(node) => Resolved::Element { node, depth },
+            None => Resolved::Row { entity: rows.entity, history: rows.history, depth },
+        };
+        self.bound.push(((*name).to_owned(), meaning));
+        let node = check(self, body);
+        self.bound.pop();
+        self.depth -= 1;
+        node
+    }
+
+    fn usage(&self, function: Name<'_>, example: &str) -> super::ExpressionError {
+        self.error(function.span, format!("{} is written so: .{example}", function.text))
+    }
+
+    fn time_span(&mut self, function: Name<'_>, arguments: &[Syntax<'_>]) -> Checked<i64> {
+        let (micros, at) = match arguments {
+            [Syntax { form: SyntaxKind::Text(text), span, .. }] => {
+                (durations::parse(text).map_err(|message| self.error(*span, message))?, *span)
+            }
+            [argument] => {
+                let node = self.scalar(argument)?;
+                match self.builder.code.constant(node) {
+                    Some(Scalar::Duration(micros)) => (micros, argument.span),
+                    _ => return Err(self.usage(function, &format!("{}(\"1h\")", function.text))),
+                }
+            }
+            _ => return Err(self.usage(function, &format!("{}(\"1h\")", function.text))),
+        };
+        if micros <= 0 {
+            return Err(self.error(at, "a time span here is longer than nothing"));
+        }
+        Ok(micros)
+    }
+
+    fn calendar_unit(&mut self, function: Name<'_>, arguments: &[Syntax<'_>]) -> Checked<Window> {
+        let (Some(Syntax { form: SyntaxKind::Text(text), span, .. }), 1..=2) =
+            (arguments.first(), arguments.len())
+        else {
+            return Err(self.usage(function, "this(\"day\"), or .this(\"day\", \"Europe/Berlin\")"));
+        };
+        let zone = arguments.get(1).map(|zone| self.zone(zone)).transpose()?;
+        match UNITS.iter().find(|(name, _)| name == text) {
+            Some((_, unit)) => Ok(Window::This(*unit, zone)),
+            None => {
+                let hint = did_you_mean(text, UNITS.iter().map(|(name, _)| *name));
+                let message = format!("\"{text}\" is none of hour, day, week, month, year{hint}");
+                Err(self.error(*span, message))
+            }
+        }
+    }
+}
+
+impl Rows {
+    fn add(&mut self, window: Window) {
+        if !self.windows.contains(&window) {
+            self.windows.push(window);
+        }
+    }
+
+    /// A step that goes by the order of rows begins at the event, whatever windows follow.
+    fn add_step(&mut self, step: Step) {
+        if self.windows.is_empty() {
+            self.windows.push(Window::Past);
+        }
+        self.steps.push(step);
+    }
+}

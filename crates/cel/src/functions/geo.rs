@@ -1,0 +1,58 @@
+//! Places on the earth, by latitude and longitude in degrees; and stations, by a timetable.
+
+use super::{Arguments, Function};
+use crate::{code::Resource, evaluate::Outcome, scalar::Scalar};
+
+/// The mean radius.
+const EARTH_KM: f64 = 6371.0088;
+const MICROS_PER_HOUR: f64 = 3.6e9;
+/// Two events are counted as at least that far apart in time: clocks differ, and no speed is infinite.
+const MICROS_MIN: u64 = 1_000_000;
+
+pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
+    if let Some(Resource::Timetable(timetable)) = arguments.resource(2) {
+        let station = |position| match function {
+            Function::TravelByNames => arguments.text(position).map(|name| timetable.named(&name)),
+            _ => arguments.integer(position).map(|number| timetable.numbered(number)),
+        };
+        let ends = station(0)?.zip(station(1)?);
+        return Ok(ends.and_then(|(from, to)| timetable.shortest_us(from, to)).map(Scalar::Duration));
+    }
+    if function == Function::Distance {
+        let [from, to] = [[0, 1], [2, 3]].map(|place| place.map(|position| arguments.float(position)));
+        let distance = distance_km([from[0]?, from[1]?], [to[0]?, to[1]?]);
+        return Ok(distance.and_then(Scalar::float));
+    }
+    let from = [arguments.float(0)?, arguments.float(1)?];
+    let to = [arguments.float(3)?, arguments.float(4)?];
+    let micros = arguments.integer(2)?.abs_diff(arguments.integer(5)?).max(MICROS_MIN);
+    let speed = distance_km(from, to).map(|distance| distance / (micros as f64 / MICROS_PER_HOUR));
+    Ok(speed.and_then(Scalar::float))
+}
+
+/// The shortest way over the surface; `None` if a place is none.
+fn distance_km(from: [f64; 2], to: [f64; 2]) -> Option<f64> {
+    if [from, to].iter().any(|[latitude, longitude]| latitude.abs() > 90.0 || longitude.abs() > 180.0) {
+        return None;
+    }
+    let [from_latitude, to_latitude] = [from[0], to[0]].map(f64::to_radians);
+    let half = |degrees: f64| (degrees.to_radians() / 2.0).sin().powi(2);
+    let chord = half(to[0] - from[0]) + from_latitude.cos() * to_latitude.cos() * half(to[1] - from[1]);
+    Some(2.0 * EARTH_KM * chord.sqrt().min(1.0).asin())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn distances() {
+        let (vienna, sydney) = ([48.2082, 16.3738], [-33.8688, 151.2093]);
+        let distance = distance_km(vienna, sydney).unwrap();
+        assert!((15_950.0..16_050.0).contains(&distance), "{distance}");
+        assert_eq!(distance_km(vienna, vienna), Some(0.0));
+        let half_around = distance_km([0.0, 0.0], [0.0, 180.0]).unwrap();
+        assert!((20_015.0..20_016.0).contains(&half_around), "{half_around}");
+        assert_eq!(distance_km([91.0, 0.0], vienna), None);
+    }
+}

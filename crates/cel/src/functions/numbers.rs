@@ -1,0 +1,98 @@
+//! Functions of numbers, and conversions to them.
+
+use super::{Arguments, Function};
+use crate::{
+    evaluate::{NoValue, Outcome},
+    scalar::Scalar,
+};
+use tollgate_schema::value::{Decimal, decimal::DECIMAL_ONE};
+
+pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
+    let first = arguments.scalar(0)?;
+    let result = match function {
+        Function::Least | Function::Greatest => {
+            let second = arguments.scalar(1)?;
+            let takes_first = first.compare(&second).is_lt() == (function == Function::Least);
+            Some(if takes_first { first } else { second })
+        }
+        Function::Absolute | Function::Sign => match first {
+            Scalar::Integer(number) if function == Function::Sign => Some(Scalar::Integer(number.signum())),
+            Scalar::Integer(number) => number.checked_abs().map(Scalar::Integer),
+            Scalar::Decimal(number) if function == Function::Sign => {
+                Some(Scalar::Decimal(Decimal::from_integer(number.0.signum() as i64)))
+            }
+            Scalar::Decimal(number) => Some(Scalar::Decimal(number.abs())),
+            Scalar::Float(number) if function == Function::Sign => {
+                Some(Scalar::Float(if number == 0.0 { 0.0 } else { number.signum() }))
+            }
+            Scalar::Float(number) => Some(Scalar::Float(number.abs())),
+            _ => None,
+        },
+        Function::Floor | Function::Ceiling | Function::Round | Function::Truncate => whole(function, first),
+        Function::FloatOfNumber => arguments.float(0).map(|number| Some(Scalar::Float(number)))?,
+        _ => match first {
+            Scalar::Text(text) => return of_text(function, text.trim()),
+            Scalar::Truth(truth) => Some(Scalar::Integer(i64::from(truth))),
+            number => converted(function, number),
+        },
+    };
+    result.ok_or(NoValue::Overflow).map(Some)
+}
+
+/// The number without a fraction.
+fn whole(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
+    match number {
+        Scalar::Integer(number) => Some(Scalar::Integer(number)),
+        Scalar::Float(number) => Scalar::float(match function {
+            Function::Floor => number.floor(),
+            Function::Ceiling => number.ceil(),
+            Function::Round => number.round(),
+            _ => number.trunc(),
+        }),
+        Scalar::Decimal(Decimal(unscaled)) => {
+            let (below, rest) = (unscaled.div_euclid(DECIMAL_ONE), unscaled.rem_euclid(DECIMAL_ONE));
+            let goes_up = match function {
+                Function::Floor => false,
+                Function::Ceiling => rest > 0,
+                // Halves go away from zero.
+                Function::Round if unscaled < 0 => rest * 2 > DECIMAL_ONE,
+                Function::Round => rest * 2 >= DECIMAL_ONE,
+                _ => unscaled < 0 && rest > 0,
+            };
+            Decimal::from_unscaled((below + i128::from(goes_up)) * DECIMAL_ONE).map(Scalar::Decimal)
+        }
+        _ => None,
+    }
+}
+
+fn of_text(function: Function, text: &str) -> Outcome<Option<Scalar<'static>>> {
+    let number = match function {
+        Function::IntegerOfText => text.parse().ok().map(Scalar::Integer),
+        Function::FloatOfText => text.parse().ok().and_then(Scalar::float),
+        _ => text.parse().ok().map(Scalar::Decimal),
+    };
+    let is_enormous = || text.parse::<f64>().is_ok_and(|number| number.abs() >= i64::MAX as f64);
+    if number.is_none() && is_enormous() { Err(NoValue::Overflow) } else { Ok(number) }
+}
+
+/// Towards zero, when there is a fraction and no place for it.
+fn converted(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
+    match (function, number) {
+        (Function::IntegerOfInteger, Scalar::Integer(number)) => Some(Scalar::Integer(number)),
+        (Function::IntegerOfDecimal, Scalar::Decimal(number)) => {
+            i64::try_from(number.0 / DECIMAL_ONE).ok().map(Scalar::Integer)
+        }
+        (Function::IntegerOfFloat, Scalar::Float(number)) => {
+            let limit = 2_f64.powi(63);
+            (-limit < number && number < limit).then_some(Scalar::Integer(number as i64))
+        }
+        (Function::DecimalOfInteger, Scalar::Integer(number)) => {
+            Some(Scalar::Decimal(Decimal::from_integer(number)))
+        }
+        (Function::DecimalOfDecimal, Scalar::Decimal(number)) => Some(Scalar::Decimal(number)),
+        (Function::DecimalOfFloat, Scalar::Float(number)) => {
+            Decimal::from_f64(number).ok().map(Scalar::Decimal)
+        }
+        _ => None,
+    }
+}

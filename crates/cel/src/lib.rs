@@ -1,0 +1,66 @@
+//! The rule language: a subset of CEL, extended with history windows, lists and model scores.
+//!
+//! A [`Compiler`] turns expressions into a [`Program`]. `lexer` and `parser` build a syntax tree, and `check`
+//! resolves names and types into `code`, a graph that shares common subexpressions.
+//!
+//! A program evaluates an event in two steps:
+//! 1. It reads [`RuleInputs`] to produce [`Observations`]. Each history is scanned once (`scan`), and long
+//! histories use running `totals`.
+//! 2. It evaluates conditions from the event and the observations alone, so a stored decision can be
+//! explained later. The rule `index` skips most conditions.
+//!
+//! [`budget`] bounds the cost of evaluation. This crate performs no I/O and reads no clock.
+
+mod aggregate;
+pub mod budget;
+mod calendar;
+mod cases;
+mod check;
+mod code;
+mod column_sums;
+mod compiler;
+pub mod csv_file;
+mod durations;
+mod error;
+mod evaluate;
+mod filter;
+mod functions;
+mod index;
+mod inputs;
+mod lexer;
+pub mod models;
+mod names;
+mod network;
+mod observations;
+mod observed;
+mod operands;
+mod parser;
+mod plan;
+mod precondition;
+mod program;
+mod reads;
+mod regions;
+mod scalar;
+mod scan;
+mod scores;
+mod signatures;
+mod sliding_sums;
+mod syntax;
+mod timetable;
+mod totals;
+
+#[cfg(test)]
+mod tests;
+
+pub use calendar::Zone;
+pub use compiler::{Compiler, ExpressionId};
+pub use durations::parse as span_us;
+pub use error::ExpressionError;
+pub use inputs::RuleInputs;
+pub use names::{Entity, EventHistory, LedgerName, Names, Variable, find_file};
+pub use observations::{Observations, ObservationsError};
+pub use operands::{Operand, TextComparison};
+pub use program::{ConditionResults, Missing, Part, Program, Truth};
+pub use reads::{HistoryWindow, Read};
+pub use regions::{Gap, Regions};
+pub use scalar::span_text;

@@ -1,0 +1,56 @@
+//! Models against what their own libraries scored: `crates/cel/tests/models/train.py` made both.
+
+mod hostile;
+mod trees;
+
+use super::*;
+use serde::Deserialize;
+use sha2::{Digest, Sha256};
+use std::{collections::BTreeMap, path::Path};
+
+fn fixture(file: &str) -> Vec<u8> {
+    std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/models").join(file)).unwrap()
+}
+
+fn text(file: &str) -> String {
+    model_text(file, &fixture(file))
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    inputs: Vec<[Option<f32>; 4]>,
+    /// By file, one for each row of inputs.
+    scores: BTreeMap<String, Vec<Option<f64>>>,
+}
+
+fn reference() -> Reference {
+    serde_json::from_slice(&fixture("scores.json")).unwrap()
+}
+
+fn is_close(found: Option<f64>, expected: Option<f64>) -> bool {
+    found.zip(expected).map_or(found == expected, |(found, expected)| (found - expected).abs() < 2e-6)
+}
+
+#[test]
+fn scores_are_those_of_the_libraries_and_the_same_on_every_machine() {
+    let (Reference { inputs, scores }, mut hash) = (reference(), Sha256::new());
+    for (file, scores) in scores {
+        let model = read(&file, &text(&file)).unwrap_or_else(|error| panic!("{file}: {error}"));
+        for (row, expected) in inputs.iter().zip(scores) {
+            let score = model.score(row.iter().copied());
+            let found = score.map(|score| score.to_f64());
+            assert!(is_close(found, expected), "{file}, {row:?}: {found:?} instead of {expected:?}");
+            hash.update(score.map_or(i128::MIN, |score| score.0).to_le_bytes());
+        }
+    }
+    // Only new fixtures may change this: history that is replayed has to get the scores that it got.
+    expect_test::expect!["f7e19dc8978c570e6ea4898925eae7256ccb6a805d1742f338fe961fcf3f53e2"]
+        .assert_eq(&format!("{:x}", hash.finalize()));
+}
+
+#[test]
+fn base64_may_have_lines() {
+    let mut text = text("linear.onnx");
+    text.insert_str(76, "\r\n");
+    assert_eq!(read("linear.onnx", &text).unwrap().inputs, 4);
+}

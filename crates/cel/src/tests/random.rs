@@ -1,0 +1,318 @@
+//! Random conditions and histories: every way to compute a value gives the same one.
+
+use super::{
+    semantics::policy,
+    support::{HOUR, NOW, Policy, SECOND, World},
+};
+use crate::{ExpressionId, Truth};
+use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use tollgate_schema::value::{Decimal, Value};
+
+/// A comparison of something that an event has.
+fn comparison(random: &mut SmallRng) -> String {
+    let operator = ["==", "!=", "<", "<=", ">", ">="].choose(random).unwrap();
+    let number = random.random_range(-3..4);
+    match random.random_range(0..14) {
+        0..3 => format!("cents {operator} {number}"),
+        3 => format!("{number} {operator} cents"),
+        4 => format!("amount {operator} {number}.5"),
+        5 => format!("rate {operator} {number}"),
+        6 => format!("cents {operator} {number}.5"),
+        7 => format!("cents * 2 {operator} amount"),
+        8 => format!("cents % 2 {operator} {number}"),
+        9 => format!("country {} \"{}\"", operator, ["AT", "DE", "XX"].choose(random).unwrap()),
+        10 => format!("country in [\"AT\", \"{}\"]", ["AT", "DE", "XX"].choose(random).unwrap()),
+        11 => format!("given({})", ["cents", "country", "rate"].choose(random).unwrap()),
+        12 => "merchant in lists.blocked".to_owned(),
+        _ => format!("account.payments.within(\"1h\").size() {operator} {number}"),
+    }
+}
+
+fn condition(random: &mut SmallRng, depth: u32) -> String {
+    if depth == 0 {
+        return comparison(random);
+    }
+    let mut part = || condition(random, depth - 1);
+    let (left, right) = (part(), part());
+    match random.random_range(0..6) {
+        0 | 1 => format!("({left}) && ({right})"),
+        2 | 3 => format!("({left}) || ({right})"),
+        4 => format!("!({left})"),
+        _ => format!("({left}) && !({right}) || cents > 1"),
+    }
+}
+
+fn event(policy: &Policy, random: &mut SmallRng) -> Vec<Value> {
+    let number = random.random_range(-4..5);
+    let mut or_null = |value: Value| if random.random_ratio(1, 6) { Value::Null } else { value };
+    policy.event(&[
+        ("cents", or_null(Value::Integer(number))),
+        ("amount", or_null(Value::Decimal(Decimal::new(i64::from(number) * 5, 1)))),
+        ("rate", or_null(Value::Float(f64::from(number) / 2.0))),
+        ("country", or_null(Value::from(["AT", "DE", "", "ZZ"][number.unsigned_abs() as usize % 4]))),
+        ("merchant", or_null(Value::from("shop"))),
+    ])
+}
+
+#[test]
+fn all_conditions_at_once_are_judged_as_one_by_one() {
+    let policy = policy();
+    let mut random = SmallRng::seed_from_u64(5);
+    let mut seen = [0; 3];
+    // With many conditions of few values, sets of cases are kept for some segments only.
+    for count in [1, 3, 20, 70, 200, 2000] {
+        let mut compiler = policy.compiler();
+        let texts: Vec<String> = (0..count)
+            .map(|_| {
+                let depth = random.random_range(0..4);
+                condition(&mut random, depth)
+            })
+            .collect();
+        let ids: Vec<ExpressionId> = texts.iter().map(|text| compiler.condition(text).unwrap()).collect();
+        let program = compiler.finish();
+        for _ in 0..60 {
+            let event = event(&policy, &mut random);
+            let mut world = policy.world();
+            world.lists[0] = vec![Value::from(*["shop", "other"].choose(&mut random).unwrap())];
+            world.entities[0].is_unknown = random.random_ratio(1, 6);
+            let observations = program.observe(&event, NOW, &world);
+            let judgement = program.judge(&event, NOW, &observations);
+            let mut hits = judgement.hits();
+            for (text, id) in texts.iter().zip(&ids) {
+                let expected = program.holds(*id, &event, NOW, &observations);
+                assert_eq!(judgement.holds(*id), expected, "{text} of {event:?}");
+                if expected == Truth::Yes {
+                    assert_eq!(hits.next(), Some(*id));
+                }
+                seen[expected as usize] += 1;
+            }
+            assert_eq!(hits.next(), None);
+        }
+    }
+    assert!(seen.iter().all(|count| *count > 5000), "{seen:?}");
+}
+
+/// A payment of the naive list: when, cents, cents as a decimal, country.
+#[derive(Clone, Debug)]
+struct Payment {
+    at: i64,
+    cents: Option<i32>,
+    country: Option<&'static str>,
+}
+
+/// A text, and the same over a list that has the newest payment first.
+type Model<T> = (&'static str, fn(Vec<Payment>, i64) -> T);
+
+const WINDOWS: [Model<Vec<Payment>>; 9] = [
+    ("", |list, now| kept(list, |p| p.at <= now)),
+    (".within(\"1h\")", |list, now| kept(list, |p| now - HOUR < p.at && p.at <= now)),
+    (".within(\"1s\")", |list, now| kept(list, |p| now - SECOND < p.at && p.at <= now)),
+    (".around(\"1s\")", |list, now| kept(list, |p| (now - p.at).abs() < SECOND)),
+    (".around(\"1h\")", |list, now| kept(list, |p| (now - p.at).abs() < HOUR)),
+    (".this(\"hour\")", |list, now| kept(list, |p| now.div_euclid(HOUR) * HOUR <= p.at && p.at <= now)),
+    (".recent(3)", |list, now| kept(list, |p| p.at <= now).into_iter().take(3).collect()),
+    (".session(\"10s\")", |list, now| {
+        let mut last = now;
+        let follows = |p: &Payment| {
+            let is_near = last - p.at < 10 * SECOND;
+            last = p.at;
+            is_near
+        };
+        kept(list, |p| p.at <= now).into_iter().take_while(follows).collect()
+    }),
+    (".since(now - duration(\"1m\"))", |list, now| kept(list, |p| now - 60 * SECOND < p.at && p.at <= now)),
+];
+
+const FILTERS: [Model<Vec<Payment>>; 8] = [
+    ("", |list, _| list),
+    (".filter(p, p.cents > 2)", |list, _| kept(list, |p| p.cents > Some(2))),
+    (".filter(p, !(p.cents > 2))", |list, _| kept(list, |p| p.cents.is_some_and(|cents| cents <= 2))),
+    (".filter(p, p.country == \"AT\" || p.cents != 1)", |list, _| {
+        kept(list, |p| p.country == Some("AT") || p.cents.is_some_and(|cents| cents != 1))
+    }),
+    (".filter(p, !given(p.country)).filter(p, given(p.cents))", |list, _| {
+        kept(list, |p| p.country.is_none_or(str::is_empty) && p.cents.is_some())
+    }),
+    (".filter(p, p.cents % 2 == 1)", |list, _| kept(list, |p| p.cents.is_some_and(|cents| cents % 2 == 1))),
+    (".filter(p, p.cents >= cents)", |list, _| kept(list, |p| p.cents >= Some(3))),
+    (".filter(p, p.country.startsWith(\"A\"))", |list, _| {
+        kept(list, |p| p.country.is_some_and(|country| country.starts_with('A')))
+    }),
+];
+
+/// What is computed in the end; `None`: there is nothing to compute it of.
+const ENDS: [Model<Option<i64>>; 16] = [
+    (".size()", |list, _| Some(list.len() as i64)),
+    (".map(p, p.cents).size()", |list, _| Some(cents(&list).len() as i64)),
+    (".map(p, p.cents).sum()", |list, _| Some(cents(&list).iter().sum())),
+    (".map(p, p.cents + 1).sum()", |list, _| Some(cents(&list).iter().map(|cents| cents + 1).sum())),
+    (".map(p, p.cents).max()", |list, _| cents(&list).into_iter().max()),
+    (".map(p, p.cents).min()", |list, _| cents(&list).into_iter().min()),
+    (".map(p, p.cents).last()", |list, _| cents(&list).first().copied()),
+    (".map(p, p.cents).first()", |list, _| cents(&list).last().copied()),
+    (".last().cents", |list, _| list.first()?.cents.map(i64::from)),
+    (".first().cents", |list, _| list.last()?.cents.map(i64::from)),
+    (".map(p, p.cents).distinct().size()", |list, _| Some(distinct(cents(&list)).len() as i64)),
+    (".map(p, p.cents).distinct().sum()", |list, _| Some(distinct(cents(&list)).iter().sum())),
+    (".map(p, p.country).distinct().size()", |list, _| {
+        Some(distinct(list.iter().filter_map(|p| p.country).collect()).len() as i64)
+    }),
+    (".exists(p, p.cents == 5) ? 1 : 0", |list, _| Some(list.iter().any(|p| p.cents == Some(5)).into())),
+    (".all(p, p.cents < 5) ? 1 : 0", |list, _| {
+        Some(list.iter().all(|p| p.cents.is_some_and(|cents| cents < 5)).into())
+    }),
+    (".exists_one(p, p.cents == 5) ? 1 : 0", |list, _| {
+        Some((list.iter().filter(|p| p.cents == Some(5)).count() == 1).into())
+    }),
+];
+
+fn kept(list: Vec<Payment>, belongs: impl Fn(&Payment) -> bool) -> Vec<Payment> {
+    list.into_iter().filter(belongs).collect()
+}
+
+fn cents(list: &[Payment]) -> Vec<i64> {
+    list.iter().filter_map(|payment| payment.cents.map(i64::from)).collect()
+}
+
+fn distinct<T: Ord>(mut values: Vec<T>) -> Vec<T> {
+    values.sort();
+    values.dedup();
+    values
+}
+
+#[test]
+fn windows_hold_what_lists_hold() {
+    let policy = policy();
+    let mut compiler = policy.compiler();
+    let mut expressions = Vec::new();
+    for window in WINDOWS {
+        for filter in FILTERS {
+            for end in ENDS {
+                let text = format!("account.payments{}{}{}", window.0, filter.0, end.0);
+                let id = compiler.value(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
+                expressions.push((text, id, window.1, filter.1, end.1));
+            }
+        }
+    }
+    let program = compiler.finish();
+    let event = policy.event(&[("cents", Value::Integer(3))]);
+    let mut random = SmallRng::seed_from_u64(6);
+    for (count, steps) in [(0, 1), (1, 1), (20, 5), (64, 40), (65, 40), (200, 20), (300, 1)] {
+        for _ in 0..4 {
+            let mut payments = Vec::new();
+            let mut world: World = policy.world();
+            let mut at = NOW - 3000 * SECOND;
+            for _ in 0..count {
+                at += random.random_range(0..=steps) * SECOND;
+                // Some come late, and some at the same time.
+                let at = at - *[0, 0, 1, SECOND, 60 * SECOND].choose(&mut random).unwrap();
+                let payment = Payment {
+                    at,
+                    cents: random.random_ratio(5, 6).then(|| random.random_range(-2..8)),
+                    country: *[None, Some(""), Some("AT"), Some("DE")].choose(&mut random).unwrap(),
+                };
+                let row = policy.row(
+                    "payments",
+                    &[
+                        ("at", Value::Timestamp(at)),
+                        ("cents", Value::from(payment.cents)),
+                        ("country", Value::from(payment.country)),
+                    ],
+                );
+                world.add(0, 0, at, row);
+                let place = payments.partition_point(|other: &Payment| other.at > at);
+                payments.insert(place, payment);
+            }
+            let now = at - random.random_range(0..3) * SECOND;
+            let seen = program.observe(&event, now, &world);
+            for (text, id, window, filter, end) in &expressions {
+                let expected = end(filter(window(payments.clone(), now), now), now);
+                let found = program.value(*id, &event, now, &seen).ok();
+                let found = found.map(|value| value.as_integer().unwrap());
+                assert_eq!(found, expected, "{text} at {now} of {payments:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn one_row_may_make_a_count_overflow() {
+    let (policy, at) = (policy(), NOW - SECOND);
+    let mut world = policy.world();
+    world.add(
+        0,
+        0,
+        at,
+        policy.row("payments", &[("at", Value::Timestamp(at)), ("cents", Value::Integer(9))]),
+    );
+    for (filter, may_hit) in [("p.cents > 0", false), ("p.cents * 4000000000000000000 > 0", true)] {
+        let mut compiler = policy.compiler();
+        compiler
+            .condition(&format!("account.payments.within('1h').filter(p, {filter}).size() >= 5"))
+            .unwrap();
+        assert_eq!(compiler.finish().may_hit(NOW, &world), may_hit, "{filter}");
+    }
+}
+
+#[test]
+fn no_condition_holds_where_none_may_hit() {
+    let policy = policy();
+    let event = policy.event(&[("cents", Value::Integer(3))]);
+    let mut random = SmallRng::seed_from_u64(7);
+    let (mut spared, mut hit) = (0, 0);
+    for _ in 0..600 {
+        let mut count = || {
+            let window = WINDOWS.choose(&mut random).unwrap().0;
+            let filter = FILTERS[..3].choose(&mut random).unwrap().0;
+            let end = ENDS[..3].choose(&mut random).unwrap().0;
+            let operator = [">=", ">=", ">", ">", "==", "!=", "<"].choose(&mut random).unwrap();
+            match random.random_range(0..7) {
+                5 => format!("account.payments{window}.exists(p, p.cents > 2)"),
+                6 => format!("account.payments{window}.all(p, p.cents > 2)"),
+                rows => format!("account.payments{window}{filter}{end} {operator} {rows}"),
+            }
+        };
+        let texts = [count(), format!("{} && ({} || !({}))", count(), count(), count())];
+        let mut compiler = policy.compiler();
+        texts.iter().for_each(|text| _ = compiler.condition(text).unwrap());
+        let (program, mut world) = (compiler.finish(), policy.world());
+        for _ in 0..10 {
+            let hits = program.judge(&event, NOW, &program.observe(&event, NOW, &world)).hits().count();
+            let may_hit = program.may_hit(NOW, &world);
+            assert!(may_hit || hits == 0, "{texts:?} of {world:?}");
+            (spared, hit) = (spared + usize::from(!may_hit), hit + hits);
+            let edge = [-HOUR, -SECOND, 0, SECOND, HOUR].choose(&mut random).unwrap();
+            let (at, cents) = (NOW + edge + random.random_range(-1..=1), random.random_range(0..6));
+            let row = [("at", Value::Timestamp(at)), ("cents", Value::Integer(cents))];
+            world.add(0, 0, at, policy.row("payments", &row));
+        }
+    }
+    assert!(spared > 200 && hit > 200, "{spared} spared, {hit} hits");
+}
+
+#[test]
+fn an_explanation_shows_of_each_piece_the_value_that_it_has() {
+    let policy = policy();
+    let event = policy.event(&[("cents", Value::Integer(3))]);
+    let mut compiler = policy.compiler();
+    let conditions = ENDS.iter().map(|end| format!("(account.payments{}) == cents", end.0));
+    let conditions = Vec::from_iter(conditions.map(|text| compiler.condition(&text).unwrap()));
+    let (program, mut world) = (compiler.finish(), policy.world());
+    for cents in [5, 1, 5, 7] {
+        let seen = program.observe(&event, NOW, &world);
+        for part in conditions.iter().flat_map(|id| program.explain(*id, &event, NOW, &seen)) {
+            assert!(part.seen.len() >= 2, "{part:?}");
+            for (piece, shown) in part.seen {
+                let mut compiler = policy.compiler();
+                let (id, alone) = (compiler.template(&format!("{{{piece}}}")).unwrap(), compiler.finish());
+                assert_eq!(
+                    shown,
+                    alone.text(id, &event, NOW, &alone.observe(&event, NOW, &world)),
+                    "{piece}"
+                );
+            }
+        }
+        let row = [("at", Value::Timestamp(NOW - SECOND)), ("cents", Value::Integer(cents))];
+        world.add(0, 0, NOW - SECOND, policy.row("payments", &row));
+    }
+}

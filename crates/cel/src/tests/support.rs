@@ -1,0 +1,205 @@
+//! Facts in lists, for tests.
+
+use crate::{
+    Compiler, Entity, EventHistory, ExpressionId, Names, Observations, Program, RuleInputs, Truth, Variable,
+};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    ddl, record,
+    row::{RowBuf, RowRef},
+    value::Value,
+};
+
+pub(super) const SECOND: i64 = 1_000_000;
+pub(super) const HOUR: i64 = 3600 * SECOND;
+pub(super) const DAY: i64 = 24 * HOUR;
+/// 2026-03-02 10:00:00
+pub(super) const NOW: i64 = 1_772_445_600 * SECOND;
+
+/// What is known of one entity.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Known {
+    pub(super) is_unknown: bool,
+    pub(super) row: Option<RowBuf>,
+    /// With their times; the newest last.
+    pub(super) histories: Vec<Vec<(i64, RowBuf)>>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct World {
+    pub(super) entities: Vec<Known>,
+    pub(super) lists: Vec<Vec<Value>>,
+}
+
+impl RuleInputs for World {
+    fn is_known(&self, entity: usize) -> bool {
+        !self.entities[entity].is_unknown
+    }
+
+    fn row(&self, entity: usize) -> Option<RowRef<'_>> {
+        self.entities[entity].row.as_ref().map(RowBuf::as_ref)
+    }
+
+    fn visit_history<'a>(
+        &'a self,
+        entity: usize,
+        history: usize,
+        until_us: i64,
+        mut visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+        let rows = &self.entities[entity].histories[history];
+        let end = rows.partition_point(|(time, _)| *time <= until_us);
+        rows[..end].iter().rev().map(|(_, row)| row.as_ref()).take_while(|row| visit(*row)).for_each(drop);
+    }
+
+    fn is_listed(&self, list: usize, value: &Value) -> bool {
+        self.lists[list].contains(value)
+    }
+}
+
+impl World {
+    /// Adds an event, behind those of the same time.
+    pub(super) fn add(&mut self, entity: usize, history: usize, time: i64, row: RowBuf) {
+        let rows = &mut self.entities[entity].histories[history];
+        let place = rows.partition_point(|(other, _)| *other <= time);
+        rows.insert(place, (time, row));
+    }
+}
+
+/// A catalogue and the names of one policy.
+pub(super) struct Policy {
+    pub(super) catalog: Catalog,
+    variables: Vec<Variable>,
+    entities: Vec<Entity>,
+    lists: Vec<String>,
+    pub(super) files: Vec<(String, String)>,
+}
+
+impl Policy {
+    /// The variables are the columns of a table.
+    pub(super) fn new(ddl: &str, event: &str, lists: &[&str]) -> Policy {
+        let catalog = ddl::parse(ddl).unwrap();
+        let table = catalog.table(catalog.find(event).unwrap());
+        let variables = table.columns.iter().map(|column| Variable {
+            name: column.name.to_ascii_lowercase(),
+            column_type: column.column_type,
+            nullable: column.nullable,
+        });
+        let variables = variables.collect();
+        Policy {
+            catalog,
+            variables,
+            entities: Vec::new(),
+            lists: lists.iter().map(|l| l.to_string()).collect(),
+            files: vec![("hops.csv".to_string(), "from,to,time\n1,2,90s\n3,2,1m\nAT,DE,1h".to_string())],
+        }
+    }
+
+    /// Histories by name, table and time column.
+    pub(super) fn entity(
+        mut self,
+        name: &str,
+        row: Option<&str>,
+        histories: &[(&str, &str, &str)],
+    ) -> Policy {
+        let find = |table: &str| self.catalog.find(table).unwrap();
+        let histories = histories.iter().map(|(name, table, time)| EventHistory {
+            name: name.to_string(),
+            table: find(table),
+            time: self.catalog.table(find(table)).column(time).unwrap(),
+        });
+        let (row, histories) = (row.map(find), histories.collect());
+        self.entities.push(Entity { name: name.to_owned(), row, histories, ledgers: Vec::new() });
+        self
+    }
+
+    pub(super) fn compiler(&self) -> Compiler<'_> {
+        Compiler::new(Names {
+            catalog: &self.catalog,
+            variables: self.variables.clone(),
+            entities: self.entities.clone(),
+            lists: self.lists.clone(),
+            files: &self.files,
+        })
+    }
+
+    pub(super) fn world(&self) -> World {
+        let known = |entity: &Entity| Known {
+            histories: vec![Vec::new(); entity.histories.len()],
+            ..Known::default()
+        };
+        World {
+            entities: self.entities.iter().map(known).collect(),
+            lists: vec![Vec::new(); self.lists.len()],
+        }
+    }
+
+    pub(super) fn table(&self, name: &str) -> TableId {
+        self.catalog.find(name).unwrap()
+    }
+
+    /// A row of a table of these columns; the others have their defaults, or what is nothing to their type.
+    pub(super) fn row(&self, table: &str, columns: &[(&str, Value)]) -> RowBuf {
+        let table = self.catalog.table(self.table(table));
+        let values = table.columns.iter().map(|column| {
+            let given = columns.iter().find(|(name, _)| column.name.eq_ignore_ascii_case(name));
+            let or_nothing = || match &column.default {
+                Value::Null if !column.nullable => nothing(column.column_type),
+                default => default.clone(),
+            };
+            given.map_or_else(or_nothing, |(_, value)| value.clone())
+        });
+        let mut row = RowBuf::default();
+        record::encode_row(table, &values.collect::<Vec<_>>(), NOW, &mut row.fixed, &mut row.tail).unwrap();
+        row
+    }
+
+    /// The event's values; those that are not given are NULL.
+    pub(super) fn event(&self, values: &[(&str, Value)]) -> Vec<Value> {
+        let mut event = vec![Value::Null; self.variables.len()];
+        for (name, value) in values {
+            event[self.variables.iter().position(|v| v.name == *name).unwrap()] = value.clone();
+        }
+        event
+    }
+}
+
+fn nothing(column_type: tollgate_schema::types::Type) -> Value {
+    use tollgate_schema::types::Type;
+    match column_type {
+        Type::Varchar { .. } => Value::from(""),
+        Type::Varbinary { .. } => Value::Varbinary(Vec::new()),
+        other => tollgate_schema::value::convert(&Value::TinyInt(0), other).unwrap(),
+    }
+}
+
+/// Conditions by name, in order.
+pub(super) struct Rules {
+    pub(super) program: Program,
+    rules: Vec<(String, ExpressionId)>,
+}
+
+impl Rules {
+    pub(super) fn new(policy: &Policy, lets: &[(&str, &str)], rules: &[(&str, &str)]) -> Rules {
+        let mut compiler = policy.compiler();
+        for (name, text) in lets {
+            compiler.define(name, text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        }
+        let rules = rules.iter().map(|(name, text)| {
+            let id = compiler.condition(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+            (name.to_string(), id)
+        });
+        let rules = rules.collect();
+        Rules { program: compiler.finish(), rules }
+    }
+
+    /// The names of the rules that hit. What was observed is the same after it was written and read.
+    pub(super) fn hits(&self, event: &[Value], at_us: i64, world: &World) -> Vec<&str> {
+        let seen = self.program.observe(event, at_us, world);
+        let mut bytes = Vec::new();
+        seen.encode(&mut bytes);
+        assert_eq!(Observations::decode(&self.program, &bytes).as_ref(), Ok(&seen));
+        let holds = |id: ExpressionId| self.program.holds(id, event, at_us, &seen) == Truth::Yes;
+        self.rules.iter().filter(|(_, id)| holds(*id)).map(|(name, _)| name.as_str()).collect()
+    }
+}

@@ -1,0 +1,80 @@
+//! A blocking connection, encrypted or not, which one thread may read while another writes.
+
+use parking_lot::Mutex;
+use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
+use std::{
+    io::{self, BufRead, BufReader, Read, Write},
+    net::TcpStream,
+    sync::Arc,
+};
+
+/// As much as one record of TLS holds.
+const RECORD_BYTES: usize = 16 << 10;
+
+pub(crate) struct Channel {
+    /// Only TLS reads through its buffer.
+    socket: BufReader<TcpStream>,
+    /// Its lock is never held while the socket is waited for.
+    tls: Option<Arc<Mutex<ClientConnection>>>,
+}
+
+impl Channel {
+    /// Shakes hands, if there is TLS. `host`: the name that the server's certificate must have.
+    pub(crate) fn new(
+        mut socket: TcpStream,
+        tls: Option<Arc<ClientConfig>>,
+        host: &str,
+    ) -> io::Result<Channel> {
+        let shake_hands = |config| {
+            let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
+            let mut connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
+            connection.complete_io(&mut socket)?;
+            io::Result::Ok(Arc::new(Mutex::new(connection)))
+        };
+        let tls = tls.map(shake_hands).transpose()?;
+        Ok(Channel { socket: BufReader::new(socket), tls })
+    }
+
+    pub(crate) fn socket(&self) -> &TcpStream {
+        self.socket.get_ref()
+    }
+
+    /// A second handle for the thread that writes; this one goes on reading.
+    pub(crate) fn writer(&self) -> io::Result<Channel> {
+        Ok(Channel { socket: BufReader::with_capacity(0, self.socket().try_clone()?), tls: self.tls.clone() })
+    }
+}
+
+impl Read for Channel {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let Some(tls) = &self.tls else { return self.socket.get_mut().read(out) };
+        loop {
+            match tls.lock().reader().read(out) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                outcome => return outcome,
+            }
+            let mut received = self.socket.fill_buf()?;
+            let mut tls = tls.lock();
+            let taken = tls.read_tls(&mut received)?;
+            self.socket.consume(taken);
+            tls.process_new_packets().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        }
+    }
+}
+
+impl Write for Channel {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Some(tls) = &self.tls else { return self.socket().write(bytes) };
+        let (mut tls, mut records) = (tls.lock(), Vec::new());
+        let taken = tls.writer().write(&bytes[..bytes.len().min(RECORD_BYTES)])?;
+        while tls.wants_write() {
+            tls.write_tls(&mut records)?;
+        }
+        drop(tls);
+        self.socket().write_all(&records).map(|()| taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! `[backup]`: where the node that leads keeps a continuous backup (docs/BACKUP.md). The commands `backup`
+//! and `restore` name a place in the same words.
+
+use crate::units;
+use anyhow::{Result, anyhow, ensure};
+use serde::{Deserialize, Deserializer, de};
+use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
+use tollgate_sys::http_client::Url;
+
+/// `[backup]`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct BackupConfig {
+    /// `None`: the node makes no backups by itself.
+    #[serde(deserialize_with = "place")]
+    pub to: Option<BackupDestination>,
+    /// What is new is copied this often.
+    #[serde(deserialize_with = "units::milliseconds")]
+    pub every_ms: u64,
+    /// Every moment of so long a time can be restored.
+    #[serde(deserialize_with = "units::milliseconds")]
+    pub keep_ms: u64,
+    pub s3: S3Config,
+}
+
+/// How an object store is reached. What is empty is taken from AWS's usual environment variables.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct S3Config {
+    /// `http(s)://host:port` of a store that is not AWS's.
+    pub endpoint: String,
+    pub region: String,
+    /// In the form of `~/.aws/credentials`.
+    #[serde(deserialize_with = "units::path")]
+    pub credentials_file: PathBuf,
+    /// A PEM file with the authorities that the store's certificate may be of.
+    #[serde(deserialize_with = "units::path")]
+    pub ca: PathBuf,
+}
+
+/// Where backups are kept, or the files of the lake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupDestination {
+    Directory(PathBuf),
+    /// The prefix is empty or ends with `/`.
+    Bucket {
+        name: String,
+        prefix: String,
+    },
+}
+
+impl Default for BackupConfig {
+    fn default() -> BackupConfig {
+        BackupConfig { to: None, every_ms: 3_000, keep_ms: 7 * 86_400_000, s3: S3Config::default() }
+    }
+}
+
+impl BackupConfig {
+    pub fn every(&self) -> Duration {
+        Duration::from_millis(self.every_ms)
+    }
+
+    pub(crate) fn check(&self) -> Result<()> {
+        ensure!(self.every_ms >= 10, "backup.every_ms must be at least \"10ms\"; the usual is \"3s\"");
+        if !self.s3.endpoint.is_empty() {
+            self.s3.endpoint.parse::<Url>().map_err(|error| anyhow!("backup.s3.endpoint {error}"))?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn place<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<BackupDestination>, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    (!text.is_empty()).then(|| text.parse()).transpose().map_err(de::Error::custom)
+}
+
+impl FromStr for BackupDestination {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<BackupDestination, String> {
+        let rest = match text.split_once("://") {
+            None => return units::at_home(text.into()).map(BackupDestination::Directory),
+            Some(("s3", rest)) => rest,
+            Some(_) => return Err("a place is a directory or s3://BUCKET/PREFIX".to_string()),
+        };
+        let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        if name.is_empty() || !name.bytes().all(is_plain) {
+            return Err("s3:// is followed by the name of a bucket alone: letters, digits and - _ .".into());
+        }
+        let parts = prefix.split('/').filter(|part| !part.is_empty());
+        if parts.clone().any(|part| matches!(part, "." | "..")) {
+            return Err("a prefix in a bucket has neither . nor .. as a part".to_string());
+        }
+        Ok(BackupDestination::Bucket {
+            name: name.to_string(),
+            prefix: parts.flat_map(|part| [part, "/"]).collect(),
+        })
+    }
+}
+
+impl fmt::Display for BackupDestination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            BackupDestination::Directory(path) => write!(f, "{}", path.display()),
+            BackupDestination::Bucket { name, prefix } => {
+                f.write_str(format!("s3://{name}/{prefix}").trim_end_matches('/'))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places() {
+        let bucket = |prefix: &str| Ok(BackupDestination::Bucket { name: "b".into(), prefix: prefix.into() });
+        assert_eq!("s3://b".parse(), bucket(""));
+        assert_eq!("s3://b/gate".parse(), bucket("gate/"));
+        assert_eq!("s3://b//gate/one/".parse(), bucket("gate/one/"));
+        assert_eq!(
+            bucket("gate/").map(|place: BackupDestination| place.to_string()),
+            Ok::<_, String>("s3://b/gate".into())
+        );
+        assert_eq!("copies/gate".parse(), Ok(BackupDestination::Directory("copies/gate".into())));
+        for wrong in ["s3://", "s3://key:secret@b/gate", "s3://b/../c", "gs://b"] {
+            let error = wrong.parse::<BackupDestination>().unwrap_err();
+            assert!(!error.contains("secret"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! From a configuration's text to its values. An error names the line, the key, the value and an example. It
+//! never shows the text around them, as toml's own errors do: there may be a password in it.
+
+use crate::{Config, SAMPLE};
+use tollgate_schema::suggest::nearest;
+use toml::{
+    Table, Value,
+    de::{DeTable, DeValue},
+};
+
+/// Keys that earlier versions accepted, each with advice. They are ignored with a warning.
+const REMOVED_KEYS: [(&str, &str); 3] = [
+    ("idle_poll", "see \"Host tuning\" in docs/OPERATIONS.md"),
+    ("log.cached", "the log always uses the page cache"),
+    ("memory.ahead_bytes", "use `memory.ready_bytes` to prefault memory at startup"),
+];
+
+pub(crate) fn parse(text: &str) -> Result<Config, String> {
+    let mut root = DeTable::parse(text)
+        .map_err(|error| format!("line {}: {}", line_of(text, &error), error.message()))?;
+    let mut warnings = Vec::new();
+    for (key, advice) in REMOVED_KEYS {
+        if remove(root.get_mut(), key).is_some() {
+            warnings.push(format!("configuration key `{key}` was removed and is ignored; {advice}"));
+        }
+    }
+    let config: Config =
+        serde_path_to_error::deserialize(toml::Deserializer::from(root)).map_err(|error| {
+            let (path, error) = (error.path().to_string(), error.inner());
+            format!("line {}: {}", line_of(text, error), reason(&path, error.message()))
+        })?;
+    Ok(Config { warnings, ..config })
+}
+
+/// Removes and returns the value at a dotted path.
+fn remove<'a>(table: &mut DeTable<'a>, path: &str) -> Option<DeValue<'a>> {
+    let Some((section, rest)) = path.split_once('.') else { return Some(table.remove(path)?.into_inner()) };
+    match table.get_mut(section)?.get_mut() {
+        DeValue::Table(inner) => remove(inner, rest),
+        _ => None,
+    }
+}
+
+fn line_of(text: &str, error: &toml::de::Error) -> usize {
+    let at = error.span().map_or(0, |span| span.start).min(text.len());
+    text.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count() + 1
+}
+
+/// `message`: serde's.
+fn reason(path: &str, message: &str) -> String {
+    // Names stand in backticks, first the unknown one, then those that are known.
+    let mut names = message.split('`').skip(1).step_by(2);
+    if message.starts_with("unknown field ")
+        && let Some(unknown) = names.next()
+    {
+        let hint = match (nearest(unknown, names), place_of(unknown)) {
+            (Some(meant), _) => format!("; did you mean `{meant}`?"),
+            (None, Some(place)) => format!("; it belongs {place}"),
+            (None, None) => return message.to_string(),
+        };
+        return format!("unknown field `{unknown}`{hint}");
+    }
+    let number =
+        ["u16", "u32", "u64", "usize", "i32"].into_iter().find_map(|name| message.strip_suffix(name));
+    let message = number.map_or_else(|| message.to_string(), |start| format!("{start}a whole number"));
+    let has_example = !message.starts_with("invalid type") || message.contains("such as");
+    let example = default_of(path).filter(|_| !has_example);
+    let example = example.map_or_else(String::new, |value| format!("; for example {value}"));
+    format!("{path}: {message}{example}")
+}
+
+fn sample() -> Table {
+    SAMPLE.parse().expect("the sample parses")
+}
+
+/// What the sample has there.
+fn default_of(path: &str) -> Option<Value> {
+    let mut names = path.split('.');
+    let first = sample().remove(names.next()?)?;
+    let value = names.try_fold(first, |value, name| value.as_table()?.get(name).cloned())?;
+    // An empty text is no example.
+    (!value.is_table() && value.as_str() != Some("")).then_some(value)
+}
+
+/// Where the sample has a key of that name: in TOML a key belongs to the last heading above it.
+fn place_of(key: &str) -> Option<String> {
+    fn section(table: &Table, name: &str, key: &str) -> Option<String> {
+        if table.contains_key(key) {
+            return Some(name.to_string());
+        }
+        let inner = table.iter().filter_map(|(inner, value)| Some((inner, value.as_table()?)));
+        inner.into_iter().find_map(|(inner, table)| {
+            section(table, &if name.is_empty() { inner.clone() } else { format!("{name}.{inner}") }, key)
+        })
+    }
+    let section = section(&sample(), "", key)?;
+    Some(if section.is_empty() {
+        "above the first [heading]".to_string()
+    } else {
+        format!("below [{section}]")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Config;
+
+    fn error(text: &str) -> String {
+        Config::parse(text).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn removed_keys_are_ignored_with_a_warning() {
+        let text = "idle_poll = true\nlog.cached = false\n[memory]\nahead_bytes = '8MiB'\nready_bytes = 7";
+        let config = Config::parse(text).unwrap();
+        let keys: Vec<_> = config.warnings.iter().filter_map(|warning| warning.split('`').nth(1)).collect();
+        assert_eq!(keys, ["idle_poll", "log.cached", "memory.ahead_bytes"]);
+        assert_eq!(config.memory.ready_bytes, 7);
+        assert!(Config::parse(super::SAMPLE).unwrap().warnings.is_empty());
+        assert!(error("idle_poll = true\ncached = true").starts_with("line 2: unknown field `cached`"));
+    }
+
+    #[test]
+    fn commit_delay_has_microsecond_resolution_and_an_upper_bound() {
+        let parse = |value| Config::parse(&format!("log.commit_delay = {value}")).unwrap().log.commit_delay;
+        assert_eq!(["250", "'500us'", "'1.5ms'"].map(|value| parse(value).as_micros()), [250, 500, 1_500]);
+        assert_eq!(error("log.commit_delay = '1s'"), "log.commit_delay must be at most \"100ms\", not 1s");
+    }
+
+    #[test]
+    fn unknown_keys_are_told_with_what_was_meant() {
+        let check = |text: &str, expected: &str| assert_eq!(error(text), expected);
+        check("[limits]\nconections = 1", "line 2: unknown field `conections`; did you mean `connections`?");
+        check("\npartitons = 4", "line 2: unknown field `partitons`; did you mean `partitions`?");
+        check("connections = 4", "line 1: unknown field `connections`; it belongs below [limits]");
+        check(
+            "[listen]\npartitions = 4",
+            "line 2: unknown field `partitions`; it belongs above the first [heading]",
+        );
+        check("certificate = ''", "line 1: unknown field `certificate`; it belongs below [tls]");
+        assert!(
+            error("colour = 1").starts_with("line 1: unknown field `colour`, expected one of `insecure`")
+        );
+    }
+
+    #[test]
+    fn wrong_values_are_told_with_key_value_and_example() {
+        let check = |text: &str, expected: &str| assert_eq!(error(text), expected);
+        check(
+            "partitions = 'four'",
+            "line 1: partitions: invalid type: string \"four\", expected a whole number; for example 4",
+        );
+        check(
+            "[limits]\nmemory_bytes = '8 elephants'",
+            "line 2: limits.memory_bytes: invalid value: string \"8 elephants\", expected a size such as \"8GB\", \
+             \"512MiB\" or a number of bytes",
+        );
+        check(
+            "[listen]\nvolt = '21212'",
+            "line 2: listen.volt: \"21212\" is no address with a port, such as \"127.0.0.1:21212\" or \
+             \"localhost:21212\"",
+        );
+        check(
+            "durability = 'sink'",
+            "line 1: durability: unknown variant `sink`, expected `sync` or `async`",
+        );
+    }
+
+    #[test]
+    fn quantities_addresses_and_paths_may_be_written_as_people_do() {
+        let text = "data_dir = '~/metro'\nsync_interval_ms = '1s'\n[limits]\nmemory_bytes = '8GB'\n\
+                    [sessions]\nkeep_hours = '7d'\n[listen]\nvolt = 'localhost:1234'\n[log]\nsegment_bytes = 1048576\n\
+                    [kafka]\ngroup_initial_rebalance_delay_ms = '3s'";
+        let config = Config::parse(text).unwrap();
+        assert!(config.data_dir.is_absolute() && config.data_dir.ends_with("metro"), "{:?}", config.data_dir);
+        assert_eq!((config.sync_interval_ms, config.sessions.keep_hours), (1_000, 168));
+        assert_eq!((config.limits.memory_bytes, config.log.segment_bytes), (8_000_000_000, 1 << 20));
+        assert_eq!(config.listen.volt.to_string(), "127.0.0.1:1234");
+        assert_eq!(config.kafka.group_initial_rebalance_delay_ms, 3_000);
+    }
+}

@@ -1,0 +1,266 @@
+//! Replies that wait, then leave. They were computed on state that is not committed yet, so they leave with
+//! the block that makes it so; those that may leave at one time are put together by where they go. Order
+//! between calls of one connection is not promised; the handle tells them apart.
+
+use crate::{
+    call::{Arrival, Batch, Call, ReplySink},
+    failure::{FailedCall, Failure, FailureKind},
+};
+use rustc_hash::FxHashMap;
+use std::{ops::Range, sync::Arc};
+use tollgate_schema::codec::frame::{self, Frame};
+use tollgate_storage::prefetch_behind;
+
+/// Replies for any number of connections: response frames, in the order the calls ran, and failures.
+#[derive(Default)]
+pub(crate) struct Replies {
+    pub bytes: Vec<u8>,
+    parts: Vec<Part>,
+    failed: Vec<Failed>,
+}
+
+struct Failed {
+    sink: Arc<dyn ReplySink>,
+    received_us: u64,
+    call: FailedCall,
+}
+
+struct Part {
+    sink: Arc<dyn ReplySink>,
+    end: usize,
+    arrival: Arrival,
+}
+
+impl Replies {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parts.is_empty() && self.failed.is_empty()
+    }
+
+    /// One more frame was appended to `bytes`, for `sink`.
+    #[inline]
+    pub(crate) fn close_frame(&mut self, sink: &Arc<dyn ReplySink>, received_us: u64) {
+        prefetch_behind(&self.bytes);
+        let end = self.bytes.len();
+        match self.parts.last_mut() {
+            Some(last) if last.arrival.received_us == received_us && Arc::ptr_eq(&last.sink, sink) => {
+                last.end = end;
+                last.arrival.calls += 1;
+            }
+            _ => self.parts.push(Part { sink: sink.clone(), end, arrival: Arrival::one(received_us) }),
+        }
+    }
+
+    /// A call was not done.
+    #[cold]
+    pub(crate) fn fail(&mut self, batch: &Batch, call: &Call, failure: Failure) {
+        let (sink, received_us) = (batch.sink.clone(), batch.received_us);
+        self.failed.push(Failed { sink, received_us, call: (call.handle, failure) });
+    }
+
+    pub(crate) fn failure_count(&self) -> usize {
+        self.failed.len()
+    }
+
+    pub(crate) fn failure(&self, index: usize) -> Option<&FailedCall> {
+        self.failed.get(index).map(|failed| &failed.call)
+    }
+
+    /// Appends another's.
+    pub(crate) fn append(&mut self, other: Replies) {
+        let offset = self.bytes.len();
+        self.bytes.extend_from_slice(&other.bytes);
+        self.parts.extend(other.parts.into_iter().map(|part| Part { end: part.end + offset, ..part }));
+        self.failed.extend(other.failed);
+    }
+
+    /// What the replies say did not come to be: the same calls, none of which was done, and why.
+    pub(crate) fn not_applied(self, text: &str) -> Replies {
+        self.all_failed(&Failure::new(FailureKind::Unavailable, text))
+    }
+
+    /// The same calls, of which nobody here knows whether they were done.
+    pub(crate) fn unknown(self) -> Replies {
+        let text =
+            "the outcome is unknown: this node lost its majority before it heard that the call was committed";
+        self.all_failed(&Failure::new(FailureKind::OutcomeUnknown, text))
+    }
+
+    fn all_failed(self, failure: &Failure) -> Replies {
+        let mut failed = Vec::new();
+        for (part, range) in self.ranges() {
+            let (sink, received_us) = (&part.sink, part.arrival.received_us);
+            for_each_handle(&self.bytes[range], |handle| {
+                failed.push(Failed { sink: sink.clone(), received_us, call: (handle, failure.clone()) });
+            });
+        }
+        let again = |known: Failed| Failed { call: (known.call.0, failure.clone()), ..known };
+        failed.extend(self.failed.into_iter().map(again));
+        Replies { failed, ..Replies::default() }
+    }
+
+    /// Each part, and where its frames are.
+    fn ranges(&self) -> impl Iterator<Item = (&Part, Range<usize>)> {
+        let starts = std::iter::once(0).chain(self.parts.iter().map(|part| part.end));
+        self.parts.iter().zip(starts).map(|(part, start)| (part, start..part.end))
+    }
+}
+
+/// Replies that may leave, by where they go: what one round of an executor releases for a connection is one
+/// message, however many partitions and batches it comes from.
+#[derive(Default)]
+pub struct ReplyBatcher {
+    groups: Vec<ConnectionReplies>,
+    /// The group of a sink, by the sink's address; the groups keep the sinks alive.
+    places: FxHashMap<usize, usize>,
+    /// Emptied, to be filled again: memory that is in the cache.
+    spare_replies: Vec<Replies>,
+    spare_arrivals: Vec<Vec<Arrival>>,
+}
+
+struct ConnectionReplies {
+    sink: Arc<dyn ReplySink>,
+    frames: Vec<u8>,
+    failed: Vec<FailedCall>,
+    arrivals: Vec<Arrival>,
+}
+
+impl ConnectionReplies {
+    fn count(&mut self, arrival: Arrival) {
+        match self.arrivals.last_mut() {
+            Some(last) if last.received_us == arrival.received_us => last.calls += arrival.calls,
+            _ => self.arrivals.push(arrival),
+        }
+    }
+}
+
+/// Buffers kept, and how large at most: more than a partition has blocks on their way, larger than they
+/// usually are.
+const SPARES_MAX: usize = 32;
+const SPARE_BYTES_MAX: usize = 1 << 20;
+
+impl ReplyBatcher {
+    /// Empty replies, best in a buffer that was used before.
+    pub(crate) fn spare(&mut self) -> Replies {
+        self.spare_replies.pop().unwrap_or_default()
+    }
+
+    /// These may leave.
+    pub(crate) fn add(&mut self, mut replies: Replies) {
+        for (part, range) in replies.ranges() {
+            let group = self.group(&part.sink);
+            group.frames.extend_from_slice(&replies.bytes[range]);
+            group.count(part.arrival);
+        }
+        for Failed { sink, received_us, call } in replies.failed.drain(..) {
+            let group = self.group(&sink);
+            group.failed.push(call);
+            group.count(Arrival::one(received_us));
+        }
+        if self.spare_replies.len() < SPARES_MAX && replies.bytes.capacity() <= SPARE_BYTES_MAX {
+            replies.bytes.clear();
+            replies.parts.clear();
+            self.spare_replies.push(replies);
+        }
+    }
+
+    fn group(&mut self, sink: &Arc<dyn ReplySink>) -> &mut ConnectionReplies {
+        let address = Arc::as_ptr(sink).cast::<()>() as usize;
+        let place = *self.places.entry(address).or_insert_with(|| {
+            let arrivals = self.spare_arrivals.pop().unwrap_or_default();
+            let (sink, frames) = (sink.clone(), sink.buffer());
+            self.groups.push(ConnectionReplies { sink, frames, failed: Vec::new(), arrivals });
+            self.groups.len() - 1
+        });
+        &mut self.groups[place]
+    }
+
+    /// Off they go.
+    pub fn send(&mut self) {
+        self.places.clear();
+        for ConnectionReplies { sink, frames, failed, mut arrivals } in self.groups.drain(..) {
+            sink.send(frames, failed, &arrivals);
+            arrivals.clear();
+            if self.spare_arrivals.len() < SPARES_MAX {
+                self.spare_arrivals.push(arrivals);
+            }
+        }
+    }
+}
+
+/// The handles of response frames that stand one after another: each behind a frame's length and version.
+pub(crate) fn for_each_handle(mut frames: &[u8], mut each: impl FnMut(i64)) {
+    while let Ok(Frame::Whole { body, rest }) = frame::split(frames) {
+        let handle = body.get(1..9).expect("our own frames are whole");
+        each(i64::from_be_bytes(handle.try_into().expect("eight bytes")));
+        frames = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use parking_lot::Mutex;
+    use rand::{Rng, SeedableRng, rngs::SmallRng};
+    use tollgate_schema::codec::response::{self, Response, Tables};
+
+    /// Handles, whether the call was done, and how many calls were counted.
+    type Message = (Vec<(i64, bool)>, Vec<Arrival>);
+
+    /// What was sent.
+    #[derive(Default)]
+    struct Sink(Mutex<Vec<Message>>);
+
+    impl ReplySink for Sink {
+        fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]) {
+            let mut answers: Vec<_> = failed.into_iter().map(|(handle, _)| (handle, false)).collect();
+            let mut rest = &frames[..];
+            while let Ok(Frame::Whole { body, rest: after }) = frame::split(rest) {
+                let response = Response::read(body).expect("a response");
+                answers.push((response.handle, true));
+                rest = after;
+            }
+            self.0.lock().push((answers, arrivals.to_vec()));
+        }
+    }
+
+    /// Random calls of several connections in several blocks, some failing as a whole: each sink gets one
+    /// message with all of its answers and as many arrivals, whatever was sent before from the same buffers.
+    #[test]
+    fn each_sink_gets_its_own_in_one_message() {
+        let mut rng = SmallRng::seed_from_u64(4);
+        let mut reply_batcher = ReplyBatcher::default();
+        let sinks: Vec<Arc<Sink>> = (0..5).map(|_| Arc::default()).collect();
+        for round in 0..200 {
+            let mut expected: Vec<Vec<(i64, bool, u64)>> = vec![Vec::new(); sinks.len()];
+            for _ in 0..rng.random_range(1..4) {
+                let mut replies = reply_batcher.spare();
+                assert!(replies.is_empty() && replies.bytes.is_empty());
+                let fails = rng.random_ratio(1, 4);
+                for _ in 0..rng.random_range(0..20) {
+                    let (to, handle, at) =
+                        (rng.random_range(0..sinks.len()), rng.random(), rng.random_range(0..3));
+                    response::write_success(&mut replies.bytes, handle, Tables { count: 0, bytes: &[] });
+                    let sink: Arc<dyn ReplySink> = sinks[to].clone();
+                    replies.close_frame(&sink, at);
+                    expected[to].push((handle, !fails, at));
+                }
+                let replies = if fails { replies.not_applied("no") } else { replies };
+                reply_batcher.add(replies);
+            }
+            reply_batcher.send();
+            for (sink, expected) in sinks.iter().zip(expected) {
+                let sent = std::mem::take(&mut *sink.0.lock());
+                assert_eq!(sent.len(), usize::from(!expected.is_empty()), "round {round}");
+                let Some((mut answers, arrivals)) = sent.into_iter().next() else { continue };
+                let mut wanted: Vec<_> = expected.iter().map(|(handle, done, _)| (*handle, *done)).collect();
+                answers.sort_unstable();
+                wanted.sort_unstable();
+                assert_eq!(answers, wanted);
+                for at in 0..3 {
+                    let counted: u32 = arrivals.iter().filter(|a| a.received_us == at).map(|a| a.calls).sum();
+                    assert_eq!(counted as usize, expected.iter().filter(|(_, _, t)| *t == at).count());
+                }
+            }
+        }
+    }
+}

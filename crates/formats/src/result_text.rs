@@ -1,0 +1,121 @@
+//! The answer of a query as CSV or JSON. Never knows: who has asked.
+
+use crate::text::{put_decimal, put_float, put_hex, put_integer, put_timestamp};
+use serde::{Serialize, Serializer, ser::SerializeMap};
+use std::io;
+use tollgate_sql::{Datum, ResultSet, SqlType};
+
+/// What follows the day in a timestamp's text: ` HH:mm:ss.ffffff`.
+const TIME_OF_DAY_BYTES: usize = 16;
+
+/// A datum's text, which is empty for NULL.
+fn put_datum(datum: &Datum, sql_type: SqlType, out: &mut Vec<u8>) {
+    match datum {
+        Datum::Null => {}
+        Datum::Integer(number) => put_integer(*number, out),
+        Datum::Float(number) => put_float(*number, out),
+        Datum::Decimal(number) => put_decimal(*number, out),
+        Datum::Timestamp(micros) => {
+            put_timestamp(*micros, out);
+            if sql_type == SqlType::Date {
+                out.truncate(out.len() - TIME_OF_DAY_BYTES);
+            }
+        }
+        Datum::Binary(bytes) => put_hex(bytes, out),
+        other => out.extend_from_slice(other.to_string().as_bytes()),
+    }
+}
+
+/// As RFC 4180 has it, with the columns' names first. NULL is an empty field, and an empty text is `""`.
+pub fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
+    let mut out = Vec::new();
+    let names: Vec<Datum> = result.columns.iter().map(|column| Datum::text(&column.name)).collect();
+    for row in std::iter::once(&names).chain(&result.rows) {
+        for (position, (datum, column)) in row.iter().zip(&result.columns).enumerate() {
+            if position > 0 {
+                out.push(b',');
+            }
+            match datum {
+                Datum::Text(text) => put_csv_text(text, &mut out),
+                Datum::Array(_) => put_csv_text(&datum.to_string(), &mut out),
+                _ => put_datum(datum, column.sql_type, &mut out),
+            }
+            sink.write_all(&out)?;
+            out.clear();
+        }
+        sink.write_all(b"\r\n")?;
+    }
+    Ok(())
+}
+
+fn put_csv_text(text: &str, out: &mut Vec<u8>) {
+    if text.is_empty() || text.bytes().any(|byte| matches!(byte, b'"' | b',' | b'\r' | b'\n')) {
+        out.extend_from_slice(format!("\"{}\"", text.replace('"', "\"\"")).as_bytes());
+    } else {
+        out.extend_from_slice(text.as_bytes());
+    }
+}
+
+/// How JSON has a TIMESTAMP or a DATE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeFormat {
+    /// Since 1970, as the results of procedures have it.
+    Microseconds,
+    Text,
+}
+
+/// `{"columns":[{"name","type"}],"rows":[[…]]}`. A DECIMAL is a string, so that no digit is lost, and so are
+/// the FLOATs that JSON has no number for; a VARBINARY is hexadecimal.
+pub struct JsonResult<'a>(pub &'a ResultSet, pub TimeFormat);
+
+impl Serialize for JsonResult<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let JsonResult(ResultSet { columns, rows }, times) = *self;
+        let heads =
+            columns.iter().map(|c| serde_json::json!({ "name": c.name, "type": c.sql_type.to_string() }));
+        let rows = rows.iter().map(|row| {
+            Sequence(
+                row.iter().zip(columns).map(move |(datum, column)| JsonDatum(datum, column.sql_type, times)),
+            )
+        });
+        let mut map = serializer.serialize_map(Some(2))?;
+        map.serialize_entry("columns", &Sequence(heads))?;
+        map.serialize_entry("rows", &Sequence(rows))?;
+        map.end()
+    }
+}
+
+struct Sequence<I>(I);
+
+impl<I: Iterator<Item: Serialize> + Clone> Serialize for Sequence<I> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.clone())
+    }
+}
+
+struct JsonDatum<'a>(&'a Datum, SqlType, TimeFormat);
+
+impl Serialize for JsonDatum<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let JsonDatum(datum, sql_type, times) = *self;
+        match datum {
+            Datum::Null => serializer.serialize_unit(),
+            Datum::Boolean(truth) => serializer.serialize_bool(*truth),
+            Datum::Integer(number) => serializer.serialize_i64(*number),
+            Datum::Timestamp(micros) if times == TimeFormat::Microseconds => {
+                serializer.serialize_i64(*micros)
+            }
+            Datum::Float(number) if number.is_finite() => serializer.serialize_f64(*number),
+            Datum::Text(text) => serializer.serialize_str(text),
+            Datum::Array(elements) => {
+                let element_type = sql_type.element().unwrap_or_default();
+                serializer.collect_seq(elements.iter().map(|element| JsonDatum(element, element_type, times)))
+            }
+            _ => {
+                let mut text = Vec::new();
+                put_datum(datum, sql_type, &mut text);
+                serializer.serialize_str(&String::from_utf8_lossy(&text))
+            }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Makes a forwarded request that runs as one or more transactions exactly-once on the leader.
+//!
+//! The request's handler runs in a [`scope`], where every transaction that it submits gets a receipt. When a
+//! follower resubmits the request, the handler runs again, and a transaction that has already committed
+//! returns its recorded reply instead of running. A task that submits on behalf of a request must inherit the
+//! scope.
+
+use super::router::CallRouter;
+use crate::peers::ticket::response_lost;
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+use tollgate_engine::{
+    call::{Arrival, Batch, ReplySink},
+    failure::FailedCall,
+    forwarding::{self, Channel, CommittedSteps, FailureWriter, Forwarded},
+};
+use tollgate_procedures::{
+    system_call::{self, SystemCall},
+    tasks::RunShortTaskEverywhere,
+};
+use tollgate_registry::registry::ProcedureId;
+
+tokio::task_local! {
+    static REQUEST: Option<Arc<Request>>;
+}
+
+/// One attempt of a forwarded request.
+pub struct Request {
+    channel: Arc<Channel>,
+    id: u64,
+    /// Set for a batch call, whose steps are its row numbers.
+    write_failure: Option<FailureWriter>,
+    calls: AtomicU64,
+    has_committed: bool,
+    unclaimed: Mutex<CommittedSteps>,
+}
+
+impl Request {
+    pub fn new(channel: &Arc<Channel>, id: u64, write_failure: Option<FailureWriter>) -> Arc<Request> {
+        let committed = channel.take_committed(id);
+        Arc::new(Request {
+            channel: channel.clone(),
+            id,
+            write_failure,
+            calls: AtomicU64::new(0),
+            has_committed: !committed.is_empty(),
+            unclaimed: Mutex::new(committed),
+        })
+    }
+
+    /// Returns whether an earlier attempt committed a transaction that this one has not reached.
+    pub fn has_unclaimed_steps(&self) -> bool {
+        !self.unclaimed.lock().is_empty()
+    }
+
+    /// Answers the calls that must not run again, and has the others write receipts.
+    pub(super) fn intercept(&self, router: &CallRouter, batch: &mut Batch) {
+        let (registry, mut steps) = (router.registry(), FxHashMap::default());
+        let arrivals = [Arrival::one(batch.received_us)];
+        for call in std::mem::take(&mut batch.calls) {
+            let procedure = &registry.get(call.procedure).procedure;
+            // A handler derives its system calls from the current data, which its earlier attempt changed.
+            // They only count as the same if their parameters are, and a different one must not run.
+            let step = match self.write_failure {
+                Some(_) => call.handle as u64,
+                None if procedure.internal => {
+                    system_step(&procedure.name) | u64::from(crc32c::crc32c(batch.parameters(&call)))
+                }
+                None => self.calls.fetch_add(1, Ordering::Relaxed),
+            };
+            // The parameter of a schema change is only a process-local number.
+            let is_comparable = procedure.name != RunShortTaskEverywhere::NAME;
+            if is_comparable && let Some(mut reply) = self.unclaimed.lock().remove(&step) {
+                forwarding::set_handle(&mut reply, call.handle);
+                batch.sink.send(reply, Vec::new(), &arrivals);
+            } else if self.has_committed && procedure.internal && !procedure.read_only {
+                batch.sink.send(Vec::new(), vec![(call.handle, response_lost())], &arrivals);
+            } else {
+                steps.insert(call.handle, step);
+                batch.calls.push(call);
+            }
+        }
+        let (id, channel, write_failure) = (self.id, self.channel.clone(), self.write_failure);
+        let forwarded =
+            Forwarded { channel, identify: Box::new(move |handle| (id, steps[&handle])), write_failure };
+        batch.sink = Arc::new(Sink { inner: batch.sink.clone(), forwarded });
+    }
+}
+
+/// Returns the upper half of the steps of a system procedure.
+fn system_step(name: &str) -> u64 {
+    u64::from(crc32c::crc32c(name.as_bytes()) >> 2 | 1 << 30) << 32
+}
+
+/// Runs `work` on behalf of `request`. `None` stands for a request that was not forwarded.
+pub fn scope<F: Future>(request: Option<Arc<Request>>, work: F) -> impl Future<Output = F::Output> {
+    REQUEST.scope(request, work)
+}
+
+/// Returns the request of the enclosing [`scope`].
+pub(crate) fn current() -> Option<Arc<Request>> {
+    REQUEST.try_with(Clone::clone).ok().flatten()
+}
+
+/// Returns whether an earlier attempt of the current request committed anything.
+pub fn has_committed() -> bool {
+    current().is_some_and(|request| request.has_committed)
+}
+
+/// Claims the answer of a committed call of `C`, whatever its parameters were.
+pub fn claim<C: SystemCall>() -> Option<C::Answer> {
+    let request = current()?;
+    let is_match = |step: &u64, _: &mut Vec<u8>| step >> 32 == system_step(C::NAME) >> 32;
+    let (_, reply) = request.unclaimed.lock().extract_if(is_match).next()?;
+    system_call::answer_of(reply).ok()
+}
+
+struct Sink {
+    inner: Arc<dyn ReplySink>,
+    forwarded: Forwarded,
+}
+
+#[deny(clippy::missing_trait_methods, reason = "a wrapper must delegate every method")]
+impl ReplySink for Sink {
+    fn forwarded(&self) -> Option<&Forwarded> {
+        Some(&self.forwarded)
+    }
+
+    fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]) {
+        self.inner.send(frames, failed, arrivals);
+    }
+
+    fn reserve_reply(&self, bytes: usize) -> Result<(), String> {
+        self.inner.reserve_reply(bytes)
+    }
+
+    fn buffer(&self) -> Vec<u8> {
+        self.inner.buffer()
+    }
+
+    fn refused(&self, procedure: ProcedureId, aborted: bool) {
+        self.inner.refused(procedure, aborted);
+    }
+
+    fn caller(&self) -> String {
+        self.inner.caller()
+    }
+
+    fn repeated(&self, handle: i64) {
+        self.inner.repeated(handle);
+    }
+}

@@ -1,0 +1,117 @@
+//! A client's call that is made alone, and its reply, for the front end that waits for it. Never knows: what
+//! is in the frames, how long its caller waits.
+
+use super::{
+    CallError,
+    latency::Latency,
+    router::{AdmissionError, CallRouter},
+};
+use crate::runtime::mailbox::RunOn;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+use tokio::sync::oneshot;
+use tollgate_engine::{
+    call::{Arrival, Batch, Call, PayloadKind, ReplySink},
+    failure::{FailedCall, Failure},
+};
+use tollgate_registry::registry::ProcedureId;
+use tollgate_sys::clock;
+
+/// What is to be called.
+pub struct SingleCall<'a> {
+    /// Admitted by the router.
+    pub procedure: ProcedureId,
+    /// The parameter set.
+    pub parameters: Vec<u8>,
+    /// The partition that the caller names.
+    pub destination: Option<i32>,
+    /// An idempotency key.
+    pub identity: Option<&'a [u8]>,
+}
+
+/// A call on its way.
+pub struct Pending(oneshot::Receiver<Result<Reply, Failure>>);
+
+/// The answer to a call that was done.
+pub struct Reply {
+    /// A response frame.
+    pub frame: Vec<u8>,
+    /// It was stored when the call was done; this time nothing was.
+    pub is_repeated: bool,
+}
+
+impl SingleCall<'_> {
+    /// Hands it over; waits only for room in its executor's queue. `latency` counts how long it takes.
+    pub async fn submit(
+        self,
+        router: &CallRouter,
+        latency: &Arc<Latency>,
+    ) -> Result<Pending, AdmissionError> {
+        if router.is_stopping() {
+            return Err(AdmissionError::Stopping);
+        }
+        let mut bytes = router.tokenize_for(self.procedure, self.parameters)?;
+        let target = router.target(self.procedure, &bytes, self.destination)?;
+        let parameters = 0..bytes.len() as u32;
+        let identity = self.identity.map(|identity| {
+            bytes.extend_from_slice(identity);
+            parameters.end..bytes.len() as u32
+        });
+        let procedure = self.procedure;
+        let call = Call { handle: 0, procedure, target, form: PayloadKind::Parameters, parameters, identity };
+        let executor = router.executor_of(&call);
+        let (sender, reply) = oneshot::channel();
+        let sink = Sink {
+            sender: Mutex::new(Some(sender)),
+            is_repeated: AtomicBool::new(false),
+            latency: latency.clone(),
+        };
+        let received_us = clock::stopwatch_us();
+        let batch = Batch {
+            sink: Arc::new(sink),
+            received_us,
+            bytes: Bytes::from(bytes),
+            calls: vec![call],
+            shortage: router.shortage(),
+        };
+        router.submit(executor, batch, RunOn::NetThread).await?;
+        Ok(Pending(reply))
+    }
+}
+
+impl Pending {
+    pub async fn reply(self) -> Result<Reply, CallError> {
+        // Nobody drops a sink unanswered but a server that ends.
+        self.0.await.map_err(|_| AdmissionError::Stopping)?.map_err(CallError::Failed)
+    }
+}
+
+/// Takes the reply.
+struct Sink {
+    sender: Mutex<Option<oneshot::Sender<Result<Reply, Failure>>>>,
+    is_repeated: AtomicBool,
+    latency: Arc<Latency>,
+}
+
+impl ReplySink for Sink {
+    fn send(&self, frame: Vec<u8>, mut failed: Vec<FailedCall>, arrivals: &[Arrival]) {
+        assert!(matches!(arrivals, [Arrival { calls: 1, .. }]), "one call was sent, not {arrivals:?}");
+        self.latency.record(arrivals, clock::stopwatch_us());
+        if let Some(sender) = self.sender.lock().take() {
+            let reply = match failed.pop() {
+                Some((_, failure)) => Err(failure),
+                None => Ok(Reply { frame, is_repeated: self.is_repeated.load(Ordering::Acquire) }),
+            };
+            // Whoever waited may have gone.
+            let _ = sender.send(reply);
+        }
+    }
+
+    fn repeated(&self, _handle: i64) {
+        self.is_repeated.store(true, Ordering::Release);
+    }
+}

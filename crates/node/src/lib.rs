@@ -1,0 +1,15 @@
+//! The runtime of one node: everything between a front end and the deterministic engine.
+//!
+//! - [`ports`] accepts connections and enforces connection limits.
+//! - [`security`] authenticates and authorizes callers, and writes the audit trail.
+//! - [`calls`] admits calls and routes them to executors.
+//! - [`runtime`] runs the executor, log and snapshot threads, and recovers the data directory.
+//! - [`peers`] connects the nodes of a cluster.
+//! - [`traces`] exports OpenTelemetry spans.
+
+pub mod calls;
+pub mod peers;
+pub mod ports;
+pub mod runtime;
+pub mod security;
+pub mod traces;

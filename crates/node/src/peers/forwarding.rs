@@ -1,0 +1,272 @@
+//! Opens forwarding channels, and determines what was committed through one that has ended.
+//!
+//! A channel belongs to one leadership epoch. A follower has seen all of its receipts once its own log
+//! has a committed entry of a later term. If the term lasts, it asks the leader to fence the channel: to
+//! close it and commit a barrier. A follower that becomes the leader resubmits through a channel to itself.
+
+use super::{
+    cluster::{Cluster, NoRoute, Route},
+    link::{self, GREETING_MAX, Link},
+    relay::Service,
+    ticket::CloseReason,
+};
+use crate::ports::client::ClientIdentity;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::{
+    io,
+    net::{SocketAddr, TcpStream},
+    os::fd::AsFd,
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+use tokio::{
+    io::AsyncReadExt,
+    sync::{RwLockReadGuard, Semaphore},
+    time::{sleep, timeout},
+};
+use tollgate_cluster::consensus::Consensus;
+use tollgate_config::limits;
+use tollgate_engine::forwarding::Channel;
+use tollgate_sys::{clock, crash, tls::Stream};
+
+/// The cluster version that introduced channels and receipts.
+const CLUSTER_VERSION: u32 = 2;
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A node's forwarding state.
+pub(super) struct Forwarding {
+    /// The address at which this node reaches its own peer port.
+    pub(super) loopback: SocketAddr,
+    pub(super) handshakes: Semaphore,
+    channels: Mutex<FxHashMap<u64, Weak<Channel>>>,
+    /// The socket on which the leader reports its crash, with that leader and its term.
+    crash_watch: tokio::sync::Mutex<Option<(u64, u64, Arc<TcpStream>)>>,
+}
+
+/// The first message of [`Service::Forwarding`].
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Command {
+    /// Answered with a [`ChannelId`]. `receipts` is in base64.
+    Open { service: Service, receipts: String },
+    /// Answered with a log index after which the channel with this number commits nothing.
+    Fence(u64),
+    /// Answered with `true`.
+    WatchCrash,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct ChannelId {
+    number: u64,
+    term: u64,
+}
+
+/// The follower's end of a forwarding connection.
+#[derive(Clone)]
+pub struct Upstream {
+    pub leader: u64,
+    /// The channel and the leader's crash watch. `None` until all members support channels.
+    channel: Option<(ChannelId, Arc<TcpStream>)>,
+}
+
+impl Forwarding {
+    pub(super) fn new(loopback: SocketAddr) -> Forwarding {
+        let (channels, crash_watch) = Default::default();
+        Forwarding { loopback, handshakes: Semaphore::new(limits::PEER_DIALS_MAX), channels, crash_watch }
+    }
+}
+
+/// The follower's side.
+impl Cluster {
+    pub fn supports_channels(&self) -> bool {
+        let version = self.members().iter().map(|(_, profile)| profile.cluster_version).min();
+        version >= Some(CLUSTER_VERSION)
+    }
+
+    /// Returns whether new requests need a new connection, even if the leader is the same member.
+    pub fn is_outdated(&self, upstream: &Upstream) -> bool {
+        upstream.channel.is_none() && self.supports_channels() || self.is_superseded(upstream)
+    }
+
+    /// Returns whether a later term has committed an entry.
+    pub fn is_superseded(&self, upstream: &Upstream) -> bool {
+        upstream.channel.as_ref().is_some_and(|(id, _)| self.replication.receipts().position().term > id.term)
+    }
+
+    /// Connects to the leader, which may be this node. `receipts` belong to the requests to be resubmitted.
+    pub async fn open_upstream(
+        &self,
+        service: Service,
+        voucher: Option<&ClientIdentity>,
+        receipts: &[u8],
+        mut since: Instant,
+    ) -> Result<(Stream, Upstream), NoRoute> {
+        let mut last_leader = None;
+        loop {
+            let leader = self.current_leader().await?;
+            if last_leader.replace(leader).is_some_and(|last| last != leader) {
+                since = clock::now();
+            }
+            if receipts.is_empty()
+                && matches!(service, Service::Volt | Service::Http)
+                && !self.supports_channels()
+            {
+                match self.connect(leader, service, voucher.cloned(), since).await? {
+                    Some(stream) => return Ok((stream, Upstream { leader, channel: None })),
+                    None => continue,
+                }
+            }
+            let open = Command::Open { service, receipts: STANDARD.encode(receipts) };
+            if let Some((stream, id)) = self.command::<ChannelId>(leader, voucher, open, since).await?
+                && let Some(crash_watch) = self.crash_watch(leader, id.term, since).await?
+            {
+                return Ok((stream, Upstream { leader, channel: Some((id, crash_watch)) }));
+            }
+        }
+    }
+
+    /// Waits until this node has every receipt of an abandoned connection. Returns `None` if it cannot get
+    /// them, usually because it has no quorum.
+    pub async fn resolve(&self, upstream: &Upstream) -> Option<CloseReason> {
+        let (id, crash_watch) = upstream.channel.as_ref()?;
+        let silence = Duration::from_millis(self.replication.read(|now| now.silence_ms(upstream.leader)));
+        let (since, mut barrier) = (clock::now(), None);
+        let ending = async {
+            while !self.is_superseded(upstream) {
+                if barrier.is_some_and(|index| self.replication.receipts().position().index >= index) {
+                    return Some(CloseReason::Disconnected);
+                }
+                let leader = self.current_leader().await.ok()?;
+                if barrier.is_none() && self.replication.read(Consensus::term) == id.term {
+                    let fenced = self.command::<u64>(leader, None, Command::Fence(id.number), clock::now());
+                    barrier = fenced.await.ok()?.map(|(_, index)| index);
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+            Some(match crash::has_crashed(crash_watch) {
+                Some(true) => CloseReason::Crashed,
+                _ => CloseReason::Replaced { last_heard: since.checked_sub(silence).unwrap_or(since) },
+            })
+        };
+        timeout(Duration::from_millis(limits::RECEIPTS_WAIT_MAX_MS), ending).await.ok()?
+    }
+
+    async fn current_leader(&self) -> Result<u64, NoRoute> {
+        Ok(match self.route().await? {
+            Route::Here(_) => self.own.member,
+            Route::Leader(leader) => leader,
+        })
+    }
+
+    async fn crash_watch(
+        &self,
+        leader: u64,
+        term: u64,
+        since: Instant,
+    ) -> Result<Option<Arc<TcpStream>>, NoRoute> {
+        let mut watch = self.forwarding.crash_watch.lock().await;
+        watch.take_if(|it| (it.0, it.1) != (leader, term) || crash::has_crashed(&it.2).is_some());
+        if watch.is_none()
+            && let Some((stream, true)) = self.command(leader, None, Command::WatchCrash, since).await?
+        {
+            let socket = stream.socket().as_fd().try_clone_to_owned();
+            let socket = socket.map_err(|error| NoRoute::Unreachable(error.to_string()))?;
+            *watch = Some((leader, term, Arc::new(socket.into())));
+        }
+        Ok(watch.as_ref().map(|(.., socket)| socket.clone()))
+    }
+
+    /// Sends a command on a new connection. Returns `None` if the caller should look up the leader and retry.
+    async fn command<T: DeserializeOwned>(
+        &self,
+        leader: u64,
+        voucher: Option<&ClientIdentity>,
+        command: Command,
+        since: Instant,
+    ) -> Result<Option<(Stream, T)>, NoRoute> {
+        let Some(stream) = self.connect(leader, Service::Forwarding, voucher.cloned(), since).await? else {
+            return Ok(None);
+        };
+        let exchange = async {
+            let mut link = Link::new(stream);
+            link.send_json(&command).await?;
+            let answer = link.receive_json().await?;
+            io::Result::Ok((link.into_stream()?, answer))
+        };
+        let answered = tokio::select! {
+            answered = timeout(GREETING_MAX, exchange) => answered.ok().and_then(Result::ok),
+            () = self.replaced(leader) => None,
+        };
+        if answered.is_none() {
+            self.pause_for(leader).await;
+        }
+        Ok(answered)
+    }
+}
+
+/// The leader's side.
+impl Cluster {
+    /// Serves a follower's command, and returns the channel if it opened one. `barrier` must commit a
+    /// multi-partition transaction, which runs after every call that has already started.
+    pub async fn serve_command(
+        &self,
+        stream: Stream,
+        barrier: impl Future<Output = io::Result<()>>,
+    ) -> io::Result<Option<(Stream, Service, Arc<Channel>)>> {
+        let mut link = Link::new(stream);
+        match timeout(GREETING_MAX, link.receive_long_json(limits::PEER_ANSWER_BYTES_MAX)).await?? {
+            Command::Open { service, receipts } => {
+                self.current_leader().await.map_err(io::Error::other)?;
+                let (tenure, term) = self.replication.read(|now| (now.tenure(), now.term()));
+                let tenure = tenure.ok_or_else(|| io::Error::other("this node is not the leader"))?;
+                let channel =
+                    Arc::new(Channel::new(tenure, &STANDARD.decode(receipts).map_err(link::invalid)?));
+                link.send_json(&ChannelId { number: self.register(&channel), term }).await?;
+                return Ok(Some((link.into_stream()?, service, channel)));
+            }
+            Command::Fence(number) => {
+                // Queued calls keep their channel alive, so one that is gone has none.
+                let channel = self.forwarding.channels.lock().get(&number).and_then(Weak::upgrade);
+                channel.iter().for_each(|channel| channel.close());
+                barrier.await?;
+                link.send_json(&self.replication.receipts().position().index).await?;
+            }
+            Command::WatchCrash => {
+                let stream = link.into_stream()?;
+                socket2::SockRef::from(stream.socket()).set_tcp_keepalive(&link::KEEPALIVE)?;
+                let socket = stream.socket().as_fd().try_clone_to_owned()?;
+                let _registration = crash::register(socket.as_fd()).ok_or(io::ErrorKind::QuotaExceeded)?;
+                let mut link = Link::new(stream);
+                link.send_json(&true).await?;
+                link.into_stream()?.read_u8().await?;
+            }
+        }
+        Ok(None)
+    }
+
+    fn register(&self, channel: &Arc<Channel>) -> u64 {
+        let (mut channels, number) = (self.forwarding.channels.lock(), clock::entropy());
+        channels.retain(|_, channel| channel.strong_count() > 0);
+        channels.insert(number, Arc::downgrade(channel));
+        number
+    }
+
+    /// Returns whether the channel is open. An error produced after it closed may be due to the change of
+    /// leader, so the follower must consult its log instead of returning that error.
+    pub fn is_open(&self, channel: &Channel) -> bool {
+        let is_open = self.replication.leadership().is_serving
+            && channel.is_open_in(self.replication.read(Consensus::tenure));
+        if !is_open {
+            channel.close();
+        }
+        is_open
+    }
+
+    /// Admits a request like [`Route::Here`], if its channel is open. It is never forwarded further.
+    pub async fn admit(&self, channel: &Channel) -> Option<RwLockReadGuard<'_, ()>> {
+        Some(self.admission.read().await).filter(|_| self.is_open(channel))
+    }
+}

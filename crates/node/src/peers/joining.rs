@@ -1,0 +1,201 @@
+//! How a data directory comes to belong to a cluster. Founding is an operator's act; a node with an empty
+//! directory only ever joins, and under a member id that nobody had before.
+
+use super::{
+    epoch::{self, Lineage},
+    link::{Connector, Greeting, Introduction, Purpose},
+    profile::DataSettings,
+    roster::Roster,
+};
+use crate::runtime::directory::{self, MemberIdentity};
+use anyhow::{Result, bail, ensure};
+use std::time::Duration;
+use tollgate_cluster::consensus::FOUNDER;
+use tollgate_config::Config;
+use tollgate_registry::Registry;
+use tollgate_sys::{clock, stop::StopSignal};
+
+const ASK_EVERY: Duration = Duration::from_millis(250);
+/// A node that has just lost its disk is still thought alive, but not at so many attempts.
+const NAME_ATTEMPTS_MAX: u32 = 8;
+
+/// Makes this node the first of a new cluster, with whatever data it has. A server that runs on the
+/// directory notices it within a second. Existing data starts a new epoch.
+pub fn found(config: &Config) -> Result<()> {
+    config.check_cluster()?;
+    ensure!(
+        config.cluster.is_on(),
+        "cluster.name is not set: docs/CLUSTER.md has the configuration of a node"
+    );
+    let directory = &config.data_dir;
+    ensure!(
+        MemberIdentity::read(directory)?.is_none(),
+        "{} belongs to a cluster already",
+        directory.display()
+    );
+    let (seeds, own) = (ask_seeds(config)?, stored_lineage(config)?);
+    for seed in &seeds.members {
+        let name = &seed.profile.name;
+        let Some(own) = &own else {
+            bail!(
+                "the seed {name} belongs to a cluster already: a node that starts with an empty directory joins it"
+            )
+        };
+        ensure!(
+            seed.is_leaderless && seed.cluster_start_ms == own.database_ms,
+            "the seed {name} belongs to a cluster already, which may still be serving. To join it, start this node \
+             with an empty data directory. To replace it with this node's data, stop its nodes first"
+        );
+    }
+    let is_standalone = |seed: &&Lineage| seed.epoch.is_none() && seed.name != config.cluster.name;
+    if let Some(Lineage { name, .. }) = seeds.lineages.iter().find(is_standalone) {
+        bail!("the seed {name} serves alone and has data: found the cluster there, or stop that node first");
+    }
+    let mut epoch = 0;
+    if own.is_some() {
+        let known = seeds
+            .lineages
+            .iter()
+            .filter_map(|seed| seed.epoch)
+            .fold(directory::origin(directory)?.1, u64::max);
+        // The clock orders this epoch after those that neither the backup nor a reachable seed knows of.
+        epoch = known.saturating_add(1).max(clock::wall_us().try_into().unwrap_or(0));
+    }
+    // TOML's numbers have a sign.
+    let (cluster, name) = (clock::entropy() >> 1 | 1, config.cluster.name.clone());
+    MemberIdentity { cluster, member: FOUNDER, name, cluster_start_ms: None, epoch }.write(directory)
+}
+
+/// Returns the lineage of the data directory, or `None` if it has no data.
+fn stored_lineage(config: &Config) -> Result<Option<Lineage>> {
+    if !directory::has_served(&config.data_dir) {
+        return Ok(None);
+    }
+    let (database_ms, _) = directory::origin(&config.data_dir)?;
+    let epoch = MemberIdentity::read(&config.data_dir)?.map(|identity| identity.epoch);
+    Ok(Some(Lineage { name: config.cluster.name.clone(), database_ms, epoch }))
+}
+
+/// Consults the seeds before a node without other members starts, because it would serve immediately.
+fn check_seeds_if_alone(config: &Config) -> Result<()> {
+    if config.cluster.is_on()
+        && Roster::read(&config.data_dir)?.all().count() <= 1
+        && let Some(own) = stored_lineage(config)?
+    {
+        for seed in ask_seeds(config)?.lineages {
+            if let Some(later) = own.superseded_by(&seed) {
+                return Err(epoch::fence(&config.data_dir, later));
+            }
+            own.ensure_may_serve_beside(&seed)?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until the node can start. Only a cluster node with an empty or restored directory has to wait.
+///
+/// Returns the index of the registry to serve, or `None` if the node was stopped first. A joining node uses
+/// the candidate that matches the cluster; any other node uses the first. `candidates` must not be empty.
+pub fn wait_for_cluster(
+    config: &Config,
+    candidates: &[Registry],
+    stop: &StopSignal,
+) -> Result<Option<usize>> {
+    config.check_cluster()?;
+    let (directory, mut told, mut name_attempts) = (&config.data_dir, None, 0);
+    if directory::awaits_init(config) {
+        tracing::warn!("{}", directory::AWAITS_INIT);
+    }
+    while directory::awaits_init(config) {
+        if stop.wait_until(clock::now() + ASK_EVERY) {
+            return Ok(None);
+        }
+    }
+    check_seeds_if_alone(config)?;
+    while config.cluster.is_on()
+        && !directory::has_served(directory)
+        && MemberIdentity::read(directory)?.is_none()
+    {
+        let SeedResponses { text: answers, members, .. } = ask_seeds(config)?;
+        let has_several_clusters = members.iter().any(|seed| seed.cluster != members[0].cluster);
+        match members.first().filter(|_| !has_several_clusters) {
+            Some(seed) if seed.names_in_use.contains(&config.cluster.name) => {
+                name_attempts += 1;
+                ensure!(
+                    name_attempts < NAME_ATTEMPTS_MAX,
+                    "another node is called {} and runs: give this one a cluster.name of its own",
+                    config.cluster.name
+                );
+            }
+            Some(seed) => {
+                let matches =
+                    |registry| DataSettings::new(config, registry).has_schemas_of(&seed.profile.settings);
+                let index = candidates.iter().position(matches).unwrap_or(0);
+                return join(config, &candidates[index], seed).map(|()| Some(index));
+            }
+            None if told.as_ref() == Some(&answers) => {}
+            None => {
+                let advice = match has_several_clusters {
+                    true => "the seeds belong to several: stop the nodes of all but one",
+                    false => "`tollgate cluster init` on one node founds it",
+                };
+                tracing::info!("waiting for a cluster to join; {advice}{answers}");
+                told = Some(answers);
+            }
+        }
+        if stop.wait_until(clock::now() + ASK_EVERY) {
+            return Ok(None);
+        }
+    }
+    Ok(Some(0))
+}
+
+fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()> {
+    let differences = DataSettings::new(config, registry).differences(&seed.profile.settings);
+    ensure!(
+        differences.is_empty(),
+        "this node can't join, for it differs from {} in {}: give it the same program and configuration",
+        seed.profile.name,
+        differences.join(", ")
+    );
+    // It is also Kafka's broker id and VoltDB's host id, which have 31 bits.
+    let member = FOUNDER + 1 + clock::entropy() % (i32::MAX as u64 - FOUNDER);
+    tracing::info!(member, "joining the cluster of {}", seed.profile.name);
+    if !directory::is_database(&config.data_dir) {
+        directory::create(&config.data_dir)?;
+    }
+    directory::record_compiled_schemas(&config.data_dir, !registry.lacks_compiled_schemas())?;
+    let (name, cluster_start_ms) = (config.cluster.name.clone(), Some(seed.cluster_start_ms));
+    MemberIdentity { cluster: seed.cluster, member, name, cluster_start_ms, epoch: seed.epoch }
+        .write(&config.data_dir)
+}
+
+/// The answers of the seeds. A node that waits for a cluster does not answer.
+#[derive(Default)]
+struct SeedResponses {
+    /// For people; each begins with a semicolon.
+    text: String,
+    /// The seeds that belong to a cluster.
+    members: Vec<Introduction>,
+    lineages: Vec<Lineage>,
+}
+
+fn ask_seeds(config: &Config) -> Result<SeedResponses> {
+    let connector = Connector::new(&config.cluster.tls)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut answers = SeedResponses::default();
+    for seed in &config.cluster.seeds {
+        match runtime.block_on(connector.connect(seed, &Greeting::new(Purpose::Nothing, None))) {
+            Ok((_, Greeting { sender, lineage, .. })) => {
+                answers.text += &match &sender {
+                    Some(sender) => format!("; {seed} belongs to the cluster {:016x}", sender.cluster),
+                    None => format!("; {seed} belongs to none"),
+                };
+                answers.members.extend(sender);
+                answers.lineages.extend(lineage);
+            }
+            Err(error) => answers.text += &format!("; {seed}: {error}"),
+        }
+    }
+    Ok(answers)
+}

@@ -1,0 +1,204 @@
+//! The frames on their way into one connection. Whoever has made a few small ones writes them himself, for to
+//! wake the peers' thread costs more than the write. That thread writes the rest: what is large, and what the
+//! socket has no room for.
+//!
+//! Runs on: any thread, and none ever waits here. It never knows: who is at the other end.
+
+use super::link;
+use crate::runtime::replication::Network;
+use parking_lot::{Mutex, RwLock};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    future::poll_fn,
+    io::{self, ErrorKind},
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker, ready},
+};
+use tokio::{io::AsyncWrite, sync::Notify};
+use tollgate_cluster::consensus::Frame;
+use tollgate_config::limits;
+use tollgate_sys::tls::WriteHalf;
+
+/// Frames are put together up to this size before they are written.
+const WRITE_BYTES: usize = 256 << 10;
+/// Entries of more bytes than this are worth waking the peers' thread for.
+const DIRECT_BYTES_MAX: usize = 64 << 10;
+
+/// By member: the outlet for what is urgent, then that for entries.
+#[derive(Default)]
+pub struct SendQueues(pub(super) RwLock<BTreeMap<u64, [Arc<SendQueue>; 2]>>);
+
+impl Network for SendQueues {
+    fn queue(&self, member: u64, frame: Frame) {
+        if let Some(outlets) = self.0.read().get(&member) {
+            outlets[usize::from(frame.is_bulk())].queue(frame);
+        }
+    }
+
+    fn flush(&self) {
+        self.0.read().values().flatten().for_each(|outlet| outlet.flush());
+    }
+}
+
+#[derive(Default)]
+pub(super) struct SendQueue {
+    /// `None` without a connection: frames are lost then, for they would be out of date by the next.
+    frames: Mutex<Option<VecDeque<Frame>>>,
+    writer: Mutex<Option<Writer>>,
+    /// Something is left for [`SendQueue::serve`].
+    leftover: Notify,
+}
+
+struct Writer {
+    socket: WriteHalf,
+    bytes: Vec<u8>,
+    /// How many of them the socket has taken.
+    written: usize,
+}
+
+/// Closes the connection when [`SendQueue::serve`] ends or is given up.
+struct Connection<'a>(&'a SendQueue);
+
+impl Drop for Connection<'_> {
+    fn drop(&mut self) {
+        *self.0.writer.lock() = None;
+        *self.0.frames.lock() = None;
+    }
+}
+
+impl SendQueue {
+    fn queue(&self, frame: Frame) {
+        if let Some(frames) = &mut *self.frames.lock()
+            && frames.len() < limits::PEER_FRAMES_WAITING_MAX
+        {
+            frames.push_back(frame);
+        }
+    }
+
+    fn flush(&self) {
+        let entry_bytes = match &*self.frames.lock() {
+            Some(frames) if !frames.is_empty() => frames.iter().map(Frame::entry_bytes).sum::<usize>(),
+            _ => return,
+        };
+        if entry_bytes > DIRECT_BYTES_MAX || !self.try_write() {
+            self.leftover.notify_one();
+        }
+    }
+
+    /// Whether all could be written at once.
+    fn try_write(&self) -> bool {
+        let Some(mut seat) = self.writer.try_lock() else { return false };
+        let Some(writer) = seat.as_mut().filter(|writer| writer.bytes.is_empty()) else { return false };
+        let outcome = self.poll_write(writer, &mut Context::from_waker(Waker::noop()));
+        if let Poll::Ready(Err(_)) = outcome {
+            *seat = None;
+        }
+        matches!(outcome, Poll::Ready(Ok(())))
+    }
+
+    /// Frames leave the queue only under the writer's lock, which keeps their order.
+    fn poll_write(&self, writer: &mut Writer, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Writer { socket, bytes, written } = writer;
+        let next_frame = || self.frames.lock().as_mut()?.pop_front();
+        loop {
+            while bytes.len() < WRITE_BYTES
+                && let Some(frame) = next_frame()
+            {
+                link::put_message(bytes, |out| frame.encode(out));
+            }
+            if bytes.is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            while *written < bytes.len() {
+                match ready!(Pin::new(&mut *socket).poll_write(context, &bytes[*written..]))? {
+                    0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
+                    taken => *written += taken,
+                }
+            }
+            ready!(Pin::new(&mut *socket).poll_flush(context))?;
+            *written = 0;
+            bytes.clear();
+            bytes.shrink_to(8 * WRITE_BYTES);
+        }
+    }
+
+    /// Has frames go into that socket until it fails, and writes what others leave.
+    pub(super) async fn serve(&self, socket: WriteHalf) -> io::Result<()> {
+        let _connection = Connection(self);
+        *self.writer.lock() = Some(Writer { socket, bytes: Vec::new(), written: 0 });
+        *self.frames.lock() = Some(VecDeque::new());
+        loop {
+            self.leftover.notified().await;
+            // While this waits the writer has bytes, so nobody else polls the socket and takes the wake-up.
+            let write = poll_fn(|context| match &mut *self.writer.lock() {
+                Some(writer) => self.poll_write(writer, context),
+                None => Poll::Ready(Err(ErrorKind::BrokenPipe.into())),
+            });
+            write.await?;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use tokio::io::{AsyncReadExt, DuplexStream, duplex};
+    use tollgate_cluster::consensus::Digest;
+
+    fn frame(partition: u8, index: u64) -> Frame {
+        Frame::Digest(Digest { partition, index, tables: Vec::new() })
+    }
+
+    fn send(outlet: &SendQueue, frame: Frame) {
+        outlet.queue(frame);
+        outlet.flush();
+    }
+
+    async fn receive(socket: &mut DuplexStream) -> Frame {
+        let mut bytes = vec![0; socket.read_u32_le().await.unwrap() as usize];
+        socket.read_exact(&mut bytes).await.unwrap();
+        Frame::decode(&bytes.into()).unwrap()
+    }
+
+    fn poll_once<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
+        future.poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn a_small_frame_leaves_without_the_task_and_a_failure_ends_that() {
+        let (outlet, (near, mut far)) = (SendQueue::default(), duplex(1_000));
+        send(&outlet, frame(0, 1));
+        let mut task = pin!(outlet.serve(Box::new(near)));
+        assert!(poll_once(task.as_mut()).is_pending());
+        send(&outlet, frame(0, 2));
+        assert_eq!(poll_once(pin!(receive(&mut far))), Poll::Ready(frame(0, 2)), "the first one is lost");
+        drop(far);
+        send(&outlet, frame(0, 3));
+        assert!(matches!(poll_once(task), Poll::Ready(Err(_))));
+    }
+
+    #[tokio::test]
+    async fn frames_of_several_threads_arrive_whole_and_in_order_however_little_the_socket_takes() {
+        const EACH: u64 = 300;
+        for room_bytes in [1, 70, 500, 1 << 20] {
+            let (outlet, (near, mut far)) = (Arc::new(SendQueue::default()), duplex(room_bytes));
+            let served = outlet.clone();
+            tokio::spawn(async move { served.serve(Box::new(near)).await });
+            while outlet.frames.lock().is_none() {
+                tokio::task::yield_now().await;
+            }
+            for (sender, outlet) in (0..3).zip(std::iter::repeat(outlet)) {
+                std::thread::spawn(move || (0..EACH).for_each(|index| send(&outlet, frame(sender, index))));
+            }
+            let mut next = [0; 3];
+            while next != [EACH; 3] {
+                let frame = tokio::time::timeout(std::time::Duration::from_secs(60), receive(&mut far));
+                let Frame::Digest(digest) = frame.await.unwrap() else { panic!("no other was sent") };
+                assert_eq!(digest.index, next[usize::from(digest.partition)]);
+                next[usize::from(digest.partition)] += 1;
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Runs the node's [`ClockGuard`]: feeds it readings, stores it in the data directory so that a restart does
+//! not legitimize a jump, and reports its state to the cluster and to operators.
+
+use super::{directory, replication::Replication};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+use tollgate_sys::{clock, clock_guard::ClockGuard, process};
+
+const FILE: &str = "clock.json";
+/// The file is rewritten at this interval, and when the offset has drifted by [`SAVE_DRIFT_US`].
+const SAVE_EVERY_US: u64 = 600_000_000;
+const SAVE_DRIFT_US: u64 = 100_000;
+/// Transaction times may be this far ahead of the clock without a warning.
+const AHEAD_MAX_US: i64 = 5_000_000;
+
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    boot_id: Option<String>,
+    guard: ClockGuard,
+}
+
+/// The state of the node's clock. Both values are 0 when it is healthy.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct ClockStatus {
+    /// System time minus node time.
+    pub jump_seconds: i64,
+    /// The time of the latest transaction minus node time.
+    pub transactions_ahead_seconds: i64,
+}
+
+impl ClockStatus {
+    /// Describes the problem and its remedy, if there is one.
+    pub fn warning(self) -> Option<String> {
+        match (self.jump_seconds, self.transactions_ahead_seconds) {
+            (0, 0) => None,
+            (0, ahead) => Some(format!(
+                "the latest transaction is {ahead} s ahead of the clock, so time windows do not advance until \
+                 the clock catches up; correct the clock, or restore a backup from before it was wrong"
+            )),
+            (jump, _) => Some(format!(
+                "the system clock jumped by {jump:+} s; the node ignores the jump and has suspended expiry. \
+                 Correct the clock or, if it is right, accept it with POST /api/v1/admin/accept-clock"
+            )),
+        }
+    }
+}
+
+/// The owner of the process's clock guard.
+pub struct ClockMonitor {
+    data_dir: PathBuf,
+    guard: Mutex<ClockGuard>,
+    status: Mutex<ClockStatus>,
+    /// The guard as of the last attempt to write the file. Locked during the write.
+    saved: Mutex<ClockGuard>,
+}
+
+fn seconds(us: i64) -> i64 {
+    (us as f64 / 1e6).round() as i64
+}
+
+impl ClockMonitor {
+    /// Starts guarding [`clock::wall_us`]. `data_us` is the time of the latest recovered transaction.
+    pub fn start(data_dir: &Path, data_us: i64) -> Arc<ClockMonitor> {
+        let saved = std::fs::read(data_dir.join(FILE)).ok().and_then(|bytes| {
+            let saved = serde_json::from_slice::<Saved>(&bytes);
+            saved.inspect_err(|error| tracing::warn!("{FILE} is corrupt and is ignored: {error}")).ok()
+        });
+        let guard = match saved {
+            Some(Saved { boot_id, guard }) if boot_id.is_some() && boot_id == process::boot_id() => guard,
+            saved => ClockGuard::after_boot(saved.map(|saved| saved.guard), data_us, clock::exact_reading()),
+        };
+        let (data_dir, status) = (data_dir.to_path_buf(), Mutex::default());
+        let monitor = ClockMonitor { data_dir, guard: guard.into(), status, saved: guard.into() };
+        monitor.observe(data_us);
+        monitor.save();
+        Arc::new(monitor)
+    }
+
+    pub fn status(&self) -> ClockStatus {
+        *self.status.lock()
+    }
+
+    /// Runs the periodic check, inside a Tokio runtime. `data_us` is the time of the latest transaction.
+    pub fn check(self: &Arc<Self>, replication: &Replication, data_us: i64) {
+        let mut guard = self.observe(data_us);
+        let now = clock::exact_reading();
+        let jump_us = now.system_us.saturating_sub(now.node_us(guard.offset_us));
+        if jump_us != 0 && replication.read(|consensus| consensus.confirms_clock_jump(jump_us)) {
+            *self.guard.lock() = ClockGuard::trusting(now);
+            guard = self.observe(data_us);
+        }
+        replication.change(|consensus| consensus.set_clock_jumped(guard.jump_us != 0));
+        let is_outdated = self.saved.try_lock().is_some_and(|saved| {
+            saved.jump_us != guard.jump_us
+                || saved.offset_us.abs_diff(guard.offset_us) > SAVE_DRIFT_US
+                || saved.observed_us.abs_diff(guard.observed_us) > SAVE_EVERY_US
+        });
+        if is_outdated {
+            let monitor = self.clone();
+            tokio::task::spawn_blocking(move || monitor.save());
+        }
+    }
+
+    /// Makes the system time the node time, and returns the step in seconds. Blocks on the disk.
+    pub fn accept(&self, data_us: i64) -> i64 {
+        let step_seconds = seconds(self.observe(data_us).jump_us);
+        tracing::warn!(step_seconds, "an operator accepted the system clock");
+        *self.guard.lock() = ClockGuard::trusting(clock::exact_reading());
+        self.observe(data_us);
+        self.save();
+        step_seconds
+    }
+
+    fn observe(&self, data_us: i64) -> ClockGuard {
+        let mut guard = self.guard.lock();
+        guard.observe(clock::exact_reading());
+        clock::set_guard_offset(guard.offset_us);
+        let ahead_us = Some(data_us.saturating_sub(guard.observed_us)).filter(|&us| us > AHEAD_MAX_US);
+        let status = ClockStatus {
+            jump_seconds: seconds(guard.jump_us),
+            transactions_ahead_seconds: ahead_us.map_or(0, seconds),
+        };
+        let before = std::mem::replace(&mut *self.status.lock(), status);
+        let problem = |status: ClockStatus| (status.jump_seconds, status.transactions_ahead_seconds > 0);
+        if problem(before) != problem(status) {
+            match status.warning() {
+                Some(warning) => tracing::error!("{warning}"),
+                None => tracing::info!("node time agrees with the system clock again, and expiry is running"),
+            }
+        }
+        *guard
+    }
+
+    fn save(&self) {
+        let mut saved = self.saved.lock();
+        *saved = *self.guard.lock();
+        let text = serde_json::json!(Saved { boot_id: process::boot_id(), guard: *saved }).to_string();
+        if let Err(error) = directory::write(&self.data_dir, &self.data_dir.join(FILE), &text) {
+            tracing::warn!("cannot write {FILE}, so a restart may miss a clock jump: {error:#}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Collects, from the committed log, the receipts of the requests that this node has forwarded. A request
+//! has an entry only while it is in flight, and nothing is stored for other nodes' requests.
+
+use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
+use std::sync::Arc;
+use tollgate_cluster::replica::{CommittedEntry, Position};
+use tollgate_engine::{forwarding::Receipt, round};
+
+/// A shared handle to the collected receipts.
+#[derive(Clone)]
+pub struct Receipts(Arc<Mutex<State>>);
+
+struct State {
+    position: Position,
+    last_request: u64,
+    in_flight: FxHashMap<u64, Collected>,
+}
+
+/// The receipts of one request.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Collected {
+    pub(crate) encoded: Vec<u8>,
+    /// A snapshot replaced log entries while the request was in flight, so receipts may be missing.
+    pub(crate) has_gap: bool,
+}
+
+/// Collects the receipts of one request until it is dropped.
+pub struct Subscription {
+    receipts: Receipts,
+    pub request: u64,
+}
+
+impl Receipts {
+    /// Starts after the entry at `index`. Request IDs count up from a point chosen by the random `seed`,
+    /// which keeps them apart from those of other processes.
+    pub(super) fn new(index: u64, seed: u64) -> Receipts {
+        let (position, in_flight) = (Position { term: 0, index }, FxHashMap::default());
+        Receipts(Arc::new(Mutex::new(State { position, last_request: seed >> 2, in_flight })))
+    }
+
+    /// Assigns the next request ID.
+    pub fn subscribe(&self) -> Subscription {
+        let state = &mut *self.0.lock();
+        state.last_request += 1;
+        state.in_flight.insert(state.last_request, Collected::default());
+        Subscription { receipts: self.clone(), request: state.last_request }
+    }
+
+    /// Returns the position of the last committed entry.
+    pub fn position(&self) -> Position {
+        self.0.lock().position
+    }
+
+    pub(super) fn observe(&self, entry: &CommittedEntry) {
+        let State { position, in_flight, .. } = &mut *self.0.lock();
+        if entry.position.index > position.index + 1 {
+            in_flight.values_mut().for_each(|collected| collected.has_gap = true);
+        }
+        *position = entry.position;
+        if in_flight.is_empty() {
+            return;
+        }
+        for receipt in Receipt::read_all(round::receipts(&entry.data)) {
+            if let Some(collected) = in_flight.get_mut(&receipt.request) {
+                receipt.write(&mut collected.encoded);
+            }
+        }
+    }
+}
+
+impl Subscription {
+    pub(crate) fn collected(&self) -> Collected {
+        self.receipts.0.lock().in_flight[&self.request].clone()
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.receipts.0.lock().in_flight.remove(&self.request);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tollgate_cluster::replica::EntryKind;
+
+    #[test]
+    fn collects_only_for_requests_in_flight_and_detects_skipped_entries() {
+        let receipts = Receipts::new(4, 0);
+        let commit = |index, request| {
+            let mut encoded = Vec::new();
+            Receipt { request, step: 0, reply: b"reply" }.write(&mut encoded);
+            let data = round::RoundWriter::with_receipts(1, 0, [&encoded[..]].into_iter()).finish();
+            let position = Position { term: 1, index };
+            receipts.observe(&CommittedEntry { position, data, kind: EntryKind::Block });
+            encoded
+        };
+        let own = receipts.subscribe();
+        let encoded = commit(5, own.request);
+        commit(6, 99);
+        assert_eq!(own.collected(), Collected { encoded, has_gap: false });
+        commit(8, 99);
+        assert!(own.collected().has_gap && !receipts.subscribe().collected().has_gap);
+        drop(own);
+        assert!(receipts.0.lock().in_flight.is_empty());
+    }
+}

@@ -1,0 +1,120 @@
+//! Data directories of layout 1, where each partition had a raft group of its own. They are brought to the
+//! one log of today when they are opened: a snapshot of each partition behind all of its blocks, then one
+//! record that begins the new log there and lets the old ones go. Until that record is durable, the old log
+//! counts.
+
+use super::{
+    log_repair,
+    recover::{self, Blocks, Recovery, ReplayReport},
+};
+use anyhow::{Context, Result, ensure};
+use std::path::Path;
+use tollgate_cluster::{
+    consensus::{FOUNDER, GROUP},
+    log::{
+        self, GroupAppend, LogBatch, LogConfig, LogError, LogStart, LogWriter, Membership, OpenedLog,
+        RecoveredGroup,
+    },
+    replica::Position,
+};
+use tollgate_engine::{call::PartitionId, partition::PositionedSnapshot};
+use tollgate_sys::clock;
+
+/// Opens a node's log, of either layout.
+pub fn open_log(
+    path: &Path,
+    config: &LogConfig,
+    recovery: &Recovery<'_>,
+) -> Result<(LogWriter, RecoveredGroup)> {
+    let disk = &recovery.snapshots.disk;
+    let open = || log::open(disk.clone(), path, config.clone()).context("the log could not be opened");
+    let mut opened = match open() {
+        Err(error) => {
+            let Some(LogError::Corrupt { path: file, offset, reason }) = error.downcast_ref() else {
+                return Err(error);
+            };
+            let plan = log_repair::plan(
+                &**disk,
+                path,
+                &recovery.snapshots.path,
+                config.database,
+                recovery.partitions,
+            );
+            let Ok(Some(repair)) = plan else { return Err(error) };
+            tracing::warn!(
+                file = %file.display(),
+                offset,
+                reason,
+                "discarding corrupt log records that the snapshots cover; no data is lost, but check the disk"
+            );
+            repair.apply()?;
+            open()?
+        }
+        Ok(opened) => opened,
+    };
+    if !opened.groups().is_empty() && !opened.groups().contains(&GROUP) {
+        tracing::info!("the data is of an earlier version: a snapshot brings it to this one's layout");
+        upgrade(opened, recovery)?;
+        opened = open()?;
+    }
+    if let Some((file, offset)) = &opened.report.torn {
+        tracing::warn!(
+            file,
+            offset,
+            "the log ended in a write that is not whole, as after a crash; it is cut off"
+        );
+    }
+    let group = opened.take_group(GROUP);
+    Ok((opened.writer, group))
+}
+
+/// The blocks in a partition's own group.
+pub fn blocks_of(group: &RecoveredGroup) -> Blocks {
+    group.blocks().map(|(index, data)| (index, data.clone())).collect()
+}
+
+fn upgrade(mut log: OpenedLog, recovery: &Recovery<'_>) -> Result<()> {
+    let numbers = log.groups();
+    ensure!(
+        numbers.iter().copied().eq(0..u32::from(recovery.partitions)),
+        tollgate_engine::round::RoundError::Partitions {
+            found: numbers.len() as u16,
+            expected: recovery.partitions
+        }
+    );
+    let groups: Vec<RecoveredGroup> = numbers.iter().map(|&number| log.take_group(number)).collect();
+    let start = LogStart {
+        reset: true,
+        index: 1 + groups.iter().map(RecoveredGroup::last_index).max().unwrap_or(0),
+        term: 1 + groups.iter().filter_map(|group| group.term_of(group.last_index())).max().unwrap_or(0),
+        members: Membership::of_voters(&[FOUNDER]),
+    };
+    for (id, group) in (0..).zip(&groups) {
+        write_snapshot(id, group, &start, recovery)
+            .with_context(|| format!("partition {id} could not be recovered"))?;
+    }
+    let parts = numbers.into_iter().chain([GROUP]).map(|number| GroupAppend::anew(number, start.clone()));
+    log.writer.append(&LogBatch { groups: parts.collect() })?;
+    Ok(log.writer.sync()?)
+}
+
+fn write_snapshot(
+    id: PartitionId,
+    group: &RecoveredGroup,
+    start: &LogStart,
+    recovery: &Recovery<'_>,
+) -> Result<()> {
+    let position = Position { term: start.term, index: start.index };
+    let mut report = ReplayReport::default();
+    let (mut partition, head) = recovery.begin(id, &mut report)?;
+    // An upgrade that was cut short came that far.
+    if partition.view().position == position {
+        return Ok(());
+    }
+    let blocks = blocks_of(group);
+    recover::check(group, &blocks, head.as_ref())?;
+    // The group had one voter, so all that it wrote is committed.
+    recovery.replay(&mut partition, group, &blocks, group.last_index(), &mut report)?;
+    let view = PositionedSnapshot { position, ..partition.view() };
+    recovery.snapshots.write(view, start.members.clone(), clock::wall_us(), &mut |_| Ok(())).map(drop)
+}

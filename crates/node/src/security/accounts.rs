@@ -1,0 +1,568 @@
+//! Users, roles and browsers' sessions as one value, and the changes that may be made to it. Pure: it never
+//! knows where it is kept, nor who asks.
+
+use super::verifier::Verifier;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use tollgate_config::limits;
+use tollgate_procedures::builtin::accounts::AccountEntry;
+use tollgate_registry::privileges::{Grant, Permission, Privileges};
+use tollgate_schema::{catalog::RoleDef, suggest::did_you_mean};
+
+/// Roles that are always there; docs/SECURITY.md says whom each is for.
+pub(crate) const BUILT_IN_ROLES: [(&str, &[Permission]); 7] = {
+    use Permission::*;
+    [
+        ("admin", &[Admin]),
+        ("analyst", &[Rules, Review, SqlRead, StreamRead, Monitor]),
+        ("application", &[AllProc, DefaultProc, StreamRead, StreamWrite]),
+        ("auditor", &[Audit]),
+        ("monitor", &[Monitor]),
+        ("operator", &[Operate]),
+        ("reviewer", &[Review]),
+    ]
+};
+
+/// Distinguishes users that have had the same name. It is 0 for users that predate IDs.
+pub type UserId = i64;
+
+/// The ID of users in `[[users]]`. Replacing one requires a restart, which closes their connections.
+pub(super) const CONFIGURED_USER_ID: UserId = -1;
+
+/// Minimum age of a login address before a new one evicts it. It bounds the writes caused by a user with
+/// more addresses than can be stored.
+const ADDRESS_AGE_MIN_US: i64 = 24 * 3600 * 1_000_000;
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct User {
+    /// Assigned at creation; never changed or reused.
+    #[serde(default)]
+    pub id: UserId,
+    pub roles: Vec<String>,
+    pub disabled: bool,
+    /// `None`: the user comes by a certificate or by single sign-on.
+    pub verifier: Option<Verifier>,
+    /// A change ends a lockout, on every node.
+    pub(crate) changed_us: i64,
+    /// Of `[[users]]`, and no row.
+    #[serde(skip)]
+    pub is_configured: bool,
+}
+
+/// Who has logged in.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Identity {
+    pub name: String,
+    /// The user that had this name at login. `None` for a single sign-on identity without a local user.
+    pub user_id: Option<UserId>,
+    /// Of somebody who came by single sign-on: the roles that his groups there give him.
+    pub(crate) group_roles: Option<Vec<String>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Session {
+    pub identity: Identity,
+    pub address: IpAddr,
+    /// It ends then, unless it is used before.
+    pub(crate) idle_end_us: i64,
+    /// It ends then in any case.
+    pub(crate) end_us: i64,
+}
+
+impl Session {
+    pub(crate) fn is_over(&self, now_us: i64) -> bool {
+        now_us >= self.idle_end_us.min(self.end_us)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub enum Change {
+    /// What is `None` stays as it is.
+    PutUser {
+        name: String,
+        verifier: Option<Box<Verifier>>,
+        roles: Option<Vec<String>>,
+        disabled: Option<bool>,
+    },
+    RemoveUser(String),
+    PutRole(String, Vec<Grant>),
+    RemoveRole(String),
+    /// Under the hash of its cookie, so that rows and backups let nobody in.
+    BeginSession(String, Session),
+    ProlongSession {
+        key: String,
+        idle_end_us: i64,
+    },
+    EndSession(String),
+    /// User names, each with an address from which the user has logged in with a password.
+    AddLoginAddresses(Vec<(String, IpAddr)>),
+}
+
+/// Why a change is not made.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum AccountsError {
+    /// The field, and what is wrong with it.
+    #[error("{1}")]
+    Invalid(&'static str, String),
+    #[error("{0}")]
+    Unknown(String),
+    #[error("{0}")]
+    Conflict(String),
+}
+
+#[derive(Clone, Default)]
+pub struct Accounts {
+    /// The time of the last change; 0 before the first.
+    pub version: i64,
+    pub users: BTreeMap<String, Arc<User>>,
+    /// Without those that are built in.
+    pub roles: BTreeMap<String, Vec<Grant>>,
+    pub sessions: BTreeMap<String, Session>,
+    /// Addresses of successful password logins and the time of the first, by user, oldest first.
+    pub(super) login_addresses: BTreeMap<String, Vec<(IpAddr, i64)>>,
+    /// Those of `CREATE ROLE`, which are no rows. Any other role of the name comes first.
+    pub(crate) declared_roles: Vec<RoleDef>,
+    /// Tells these accounts from all others that this process has had.
+    pub(crate) edition: i64,
+}
+
+pub(crate) fn check_name(name: &str) -> Result<(), AccountsError> {
+    let most = limits::ACCOUNT_NAME_BYTES_MAX;
+    // A colon ends the name in HTTP's Basic.
+    let is_plain = name.chars().all(|letter| letter.is_alphanumeric() || "-_.@+".contains(letter));
+    if is_plain && name.len() <= most && name.starts_with(char::is_alphanumeric) {
+        return Ok(());
+    }
+    let reason =
+        format!("a name begins with a letter or a digit, and has up to {most} of these and of - _ . @ +");
+    Err(AccountsError::Invalid("name", reason))
+}
+
+pub(crate) fn check_password(password: &str) -> Result<(), AccountsError> {
+    let (fewest, most) = (limits::PASSWORD_CHARS_MIN, limits::PASSWORD_BYTES_MAX);
+    if password.chars().count() >= fewest && password.len() <= most && !password.contains(char::is_control) {
+        return Ok(());
+    }
+    let reason = format!("a password has at least {fewest} characters, at most {most} bytes, and one line");
+    Err(AccountsError::Invalid("password", reason))
+}
+
+fn check_count(field: &'static str, count: usize) -> Result<(), AccountsError> {
+    let most = limits::GRANTS_MAX;
+    (count <= most)
+        .then_some(())
+        .ok_or_else(|| AccountsError::Invalid(field, format!("{most} {field} are the most")))
+}
+
+impl Accounts {
+    /// What the rows say. An entry that can't be read allows nothing; a user of the configuration hides a row
+    /// of his name.
+    pub(super) fn read(
+        version: i64,
+        entries: &[AccountEntry],
+        configured: &BTreeMap<String, Arc<User>>,
+    ) -> Accounts {
+        fn of_kind<'a, T: DeserializeOwned>(
+            entries: &'a [AccountEntry],
+            kind: &'a str,
+        ) -> impl Iterator<Item = (String, Option<T>)> + 'a {
+            entries.iter().filter_map(move |entry| {
+                Some((entry.name.strip_prefix(kind)?.to_string(), serde_json::from_str(&entry.json).ok()))
+            })
+        }
+        let users = of_kind(entries, "user/").map(|(name, user)| (name, Arc::new(user.unwrap_or_default())));
+        Accounts {
+            version,
+            users: users.chain(configured.clone()).collect(),
+            roles: of_kind(entries, "role/")
+                .map(|(name, grants)| (name, grants.unwrap_or_default()))
+                .collect(),
+            sessions: of_kind(entries, "session/")
+                .filter_map(|(key, session)| Some((key, session?)))
+                .collect(),
+            login_addresses: of_kind(entries, "addresses/")
+                .map(|(name, addresses)| (name, addresses.unwrap_or_default()))
+                .collect(),
+            ..Accounts::default()
+        }
+    }
+
+    /// The entries to put and the names to remove, so that the rows of `before` become these.
+    pub(super) fn changes_since(&self, before: &Accounts) -> (Vec<AccountEntry>, Vec<String>) {
+        fn compare<T: PartialEq>(
+            kind: &str,
+            (before, after): (&BTreeMap<String, T>, &BTreeMap<String, T>),
+            json: impl Fn(&T) -> serde_json::Value,
+            (put, remove): &mut (Vec<AccountEntry>, Vec<String>),
+        ) {
+            for (name, value) in after.iter().filter(|(name, value)| before.get(*name) != Some(value)) {
+                put.push(AccountEntry { name: format!("{kind}{name}"), json: json(value).to_string() });
+            }
+            let gone = before.keys().filter(|name| !after.contains_key(*name));
+            remove.extend(gone.map(|name| format!("{kind}{name}")));
+        }
+        let mut changes = Default::default();
+        compare("user/", (&before.users, &self.users), |user| serde_json::json!(**user), &mut changes);
+        compare("role/", (&before.roles, &self.roles), |grants| serde_json::json!(grants), &mut changes);
+        compare(
+            "session/",
+            (&before.sessions, &self.sessions),
+            |session| serde_json::json!(session),
+            &mut changes,
+        );
+        let addresses = (&before.login_addresses, &self.login_addresses);
+        compare("addresses/", addresses, |addresses| serde_json::json!(addresses), &mut changes);
+        changes
+    }
+
+    /// Returns an identity that is bound to the user who currently has this name.
+    pub(super) fn identity(&self, name: &str, group_roles: Option<Vec<String>>) -> Identity {
+        Identity { name: name.to_string(), user_id: self.users.get(name).map(|user| user.id), group_roles }
+    }
+
+    pub(super) fn is_login_address(&self, name: &str, address: IpAddr) -> bool {
+        self.login_addresses.get(name).is_some_and(|all| all.iter().any(|(known, _)| *known == address))
+    }
+
+    /// Returns whether [`Change::AddLoginAddresses`] would store this address.
+    pub(super) fn accepts_login_address(&self, name: &str, address: IpAddr, now_us: i64) -> bool {
+        let has_capacity = self.login_addresses.get(name).is_none_or(|all| {
+            all.len() < limits::LOGIN_ADDRESSES_MAX || now_us - all[0].1 >= ADDRESS_AGE_MIN_US
+        });
+        has_capacity && self.users.contains_key(name) && !self.is_login_address(name, address)
+    }
+
+    fn add_login_addresses(&mut self, logins: Vec<(String, IpAddr)>, now_us: i64) {
+        for (name, address) in logins {
+            if self.accepts_login_address(&name, address, now_us) {
+                let all = self.login_addresses.entry(name).or_default();
+                all.push((address, now_us));
+                all.drain(..all.len().saturating_sub(limits::LOGIN_ADDRESSES_MAX));
+            }
+        }
+    }
+
+    pub fn role_names(&self) -> impl Iterator<Item = &str> + Clone {
+        let declared = self.declared_roles.iter().map(|role| role.name.as_str());
+        let own = BUILT_IN_ROLES.iter().map(|(name, _)| *name).chain(self.roles.keys().map(String::as_str));
+        own.chain(declared.filter(|name| !self.hides(name)))
+    }
+
+    /// Whether a role that is built in or a row has that name, so that the schema's does not count.
+    pub(super) fn hides(&self, role: &str) -> bool {
+        BUILT_IN_ROLES.iter().any(|(name, _)| *name == role) || self.roles.contains_key(role)
+    }
+
+    /// The role of the schema that goes by that name.
+    pub(crate) fn declared_role(&self, name: &str) -> Option<&RoleDef> {
+        self.declared_roles
+            .iter()
+            .find(|role| role.name.eq_ignore_ascii_case(name) && !self.hides(&role.name))
+    }
+
+    /// `None`: there is no such role.
+    pub fn grants_of(&self, role: &str) -> Option<Vec<Grant>> {
+        match BUILT_IN_ROLES.iter().find(|(name, _)| *name == role) {
+            Some((_, permissions)) => Some(permissions.iter().copied().map(Grant::Permission).collect()),
+            None => self.roles.get(role).cloned().or_else(|| {
+                Some(
+                    self.declared_role(role)?
+                        .permissions
+                        .iter()
+                        .filter_map(|name| name.parse().ok())
+                        .collect(),
+                )
+            }),
+        }
+    }
+
+    /// `None`: he may not come in, or no longer. Single sign-on never leads to a user who has a password: at
+    /// the provider somebody else may be called `admin`.
+    pub(super) fn rights_of(&self, identity: &Identity) -> Option<Privileges> {
+        let user = self.users.get(&identity.name);
+        if identity.user_id.is_some() && identity.user_id != user.map(|user| user.id) {
+            return None;
+        }
+        let roles = match (user, &identity.group_roles) {
+            (Some(user), _) if user.disabled => return None,
+            (Some(user), None) => user.roles.clone(),
+            (Some(user), Some(roles)) if user.verifier.is_none() => [&user.roles[..], roles].concat(),
+            (None, Some(roles)) if !roles.is_empty() => roles.clone(),
+            _ => return None,
+        };
+        let grants: Vec<Grant> = roles.iter().filter_map(|role| self.grants_of(role)).flatten().collect();
+        Some(Privileges::new(roles, grants))
+    }
+
+    /// A role of the schema does not count: DROP ROLE asks nobody here.
+    fn has_administrator(&self) -> bool {
+        let own = Accounts { users: self.users.clone(), roles: self.roles.clone(), ..Accounts::default() };
+        let rights = |name: &String| own.rights_of(&own.identity(name, None));
+        let able = self.users.iter().filter(|(_, user)| user.verifier.is_some() || user.is_configured);
+        able.filter_map(|(name, _)| rights(name)).any(|rights| rights.has(Permission::Admin))
+    }
+
+    /// The accounts after a change. `is_open`: nobody has to log in so far.
+    pub(super) fn with(&self, change: Change, is_open: bool, now_us: i64) -> Result<Accounts, AccountsError> {
+        let mut next = self.clone();
+        next.sessions.retain(|_, session| !session.is_over(now_us));
+        match change {
+            Change::PutUser { name, verifier, roles, disabled } => {
+                next.put_user(name, verifier.map(|verifier| *verifier), roles, disabled, now_us)?;
+            }
+            Change::RemoveUser(name) => next.remove_user(&name)?,
+            Change::PutRole(name, grants) => next.put_role(name, grants)?,
+            Change::RemoveRole(name) => next.remove_role(&name)?,
+            Change::BeginSession(key, session) => next.begin_session(key, session),
+            Change::ProlongSession { key, idle_end_us } => {
+                next.sessions.entry(key).and_modify(|session| session.idle_end_us = idle_end_us);
+            }
+            Change::EndSession(key) => drop(next.sessions.remove(&key)),
+            Change::AddLoginAddresses(logins) => next.add_login_addresses(logins, now_us),
+        }
+        let conflict = |text: &str| Err(AccountsError::Conflict(text.to_string()));
+        let count = |accounts: &Accounts| accounts.users.len() + accounts.roles.len();
+        if count(&next) > count(self).max(limits::ACCOUNTS_MAX) {
+            conflict(&format!("there are {} users and roles: remove some", limits::ACCOUNTS_MAX))
+        } else if next.has_administrator() {
+            Ok(next)
+        } else if is_open && !next.users.is_empty() {
+            conflict(
+                "from the first user on everybody has to log in, so he needs a password and the role admin",
+            )
+        } else if self.has_administrator() {
+            conflict(
+                "nobody with a password and the permission ADMIN would be left: make another such user first",
+            )
+        } else {
+            Ok(next)
+        }
+    }
+
+    /// A user whom a change may touch, if there is one of that name.
+    fn row_of(&self, name: &str) -> Result<Option<&User>, AccountsError> {
+        match self.users.get(name) {
+            Some(user) if user.is_configured => Err(AccountsError::Conflict(format!(
+                "{name} is one of [[users]] in the configuration: change it there, on every node"
+            ))),
+            user => Ok(user.map(|user| &**user)),
+        }
+    }
+
+    fn put_user(
+        &mut self,
+        name: String,
+        verifier: Option<Verifier>,
+        roles: Option<Vec<String>>,
+        disabled: Option<bool>,
+        now_us: i64,
+    ) -> Result<(), AccountsError> {
+        check_name(&name)?;
+        // Every change increases the version, so no earlier user had this ID.
+        let user = self.row_of(&name)?.cloned().unwrap_or(User { id: self.version + 1, ..User::default() });
+        let mut roles = roles.unwrap_or(user.roles);
+        roles.sort();
+        roles.dedup();
+        check_count("roles", roles.len())?;
+        if let Some(role) = roles.iter().find(|role| self.grants_of(role).is_none()) {
+            let known = self.role_names().take(30).collect::<Vec<_>>().join(", ");
+            return Err(AccountsError::Invalid(
+                "roles",
+                format!("there is no role {role:.80}; there are {known}"),
+            ));
+        }
+        let disabled = disabled.unwrap_or(user.disabled);
+        if verifier.is_some() || disabled {
+            self.sessions.retain(|_, session| session.identity.name != name);
+        }
+        let verifier = verifier.or(user.verifier);
+        self.users.insert(
+            name,
+            Arc::new(User {
+                id: user.id,
+                roles,
+                disabled,
+                verifier,
+                changed_us: now_us,
+                is_configured: false,
+            }),
+        );
+        Ok(())
+    }
+
+    fn remove_user(&mut self, name: &str) -> Result<(), AccountsError> {
+        if self.row_of(name)?.is_none() {
+            let hint = did_you_mean(name, self.users.keys().map(String::as_str));
+            return Err(AccountsError::Unknown(format!("there is no user {name:.80}{hint}")));
+        }
+        self.users.remove(name);
+        self.login_addresses.remove(name);
+        self.sessions.retain(|_, session| session.identity.name != name);
+        Ok(())
+    }
+
+    fn put_role(&mut self, name: String, mut grants: Vec<Grant>) -> Result<(), AccountsError> {
+        check_name(&name)?;
+        // `ALLOW` in the DDL knows no case, so two roles must differ in more.
+        let namesake = self.role_names().find(|known| known.eq_ignore_ascii_case(&name));
+        if let Some(known) = namesake.filter(|_| !self.roles.contains_key(&name)) {
+            let kind = match self.declared_role(known) {
+                Some(_) => "the schema's",
+                None if self.roles.contains_key(known) => "there already",
+                None => "built in",
+            };
+            return Err(AccountsError::Conflict(format!("the role {known} is {kind}: choose another name")));
+        }
+        grants.sort();
+        grants.dedup();
+        check_count("grants", grants.len())?;
+        self.roles.insert(name, grants);
+        Ok(())
+    }
+
+    fn remove_role(&mut self, name: &str) -> Result<(), AccountsError> {
+        if self.roles.remove(name).is_none() {
+            return Err(match self.grants_of(name) {
+                Some(_) if self.declared_role(name).is_some() => {
+                    AccountsError::Conflict(format!("the role {name} is the schema's: DROP ROLE removes it"))
+                }
+                Some(_) => AccountsError::Conflict(format!("the role {name} is built in")),
+                None => AccountsError::Unknown(format!("there is no role {name:.80}")),
+            });
+        }
+        match self.users.iter().find(|(_, user)| user.roles.iter().any(|role| role == name)) {
+            Some((user, _)) => {
+                Err(AccountsError::Conflict(format!("{user} has the role {name}: take it away first")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn begin_session(&mut self, key: String, session: Session) {
+        let name = &session.identity.name;
+        let own: Vec<_> = self.sessions.iter().filter(|(_, other)| other.identity.name == *name).collect();
+        let rivals = match own.len() >= limits::BROWSER_SESSIONS_PER_USER_MAX {
+            true => own,
+            false if self.sessions.len() >= limits::BROWSER_SESSIONS_MAX => self.sessions.iter().collect(),
+            false => Vec::new(),
+        };
+        if let Some(oldest) =
+            rivals.into_iter().min_by_key(|(_, other)| other.idle_end_us).map(|(key, _)| key.clone())
+        {
+            self.sessions.remove(&oldest);
+        }
+        self.sessions.insert(key, session);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::sync::LazyLock;
+
+    static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| Verifier::new("pencil", b"seed"));
+
+    fn user(name: &str, roles: &[&str], has_password: bool) -> Change {
+        let (verifier, roles) =
+            (has_password.then(|| VERIFIER.clone().into()), roles.iter().map(|role| role.to_string()));
+        Change::PutUser { name: name.into(), verifier, roles: Some(roles.collect()), disabled: None }
+    }
+
+    fn session(key: &str, name: &str, idle_end_us: i64) -> Change {
+        let identity = Identity { name: name.into(), user_id: None, group_roles: None };
+        Change::BeginSession(
+            key.into(),
+            Session { identity, address: [10, 0, 0, 1].into(), idle_end_us, end_us: 1000 },
+        )
+    }
+
+    fn made(changes: impl IntoIterator<Item = Change>) -> Result<Accounts, AccountsError> {
+        changes
+            .into_iter()
+            .try_fold(Accounts::default(), |now, change| now.with(change, now.users.is_empty(), 0))
+    }
+
+    #[test]
+    fn every_refusal_says_what_to_do() {
+        let ann = || user("ann", &["admin"], true);
+        let role = |name: &str| Change::PutRole(name.into(), Vec::new());
+        for (changes, part) in [
+            (vec![user("ann", &["analyst"], true)], "needs a password and the role admin"),
+            (vec![user("ann", &["admin"], false)], "needs a password and the role admin"),
+            (vec![ann(), Change::RemoveUser("ann".into())], "would be left"),
+            (vec![ann(), Change::RemoveUser("anne".into())], "did you mean"),
+            (vec![user("a:b", &["admin"], true)], "a name begins"),
+            (vec![user("ann", &["boss"], true)], "there is no role boss; there are admin"),
+            (vec![role("Admin")], "built in"),
+            (vec![role("gate"), role("GATE")], "there already"),
+            (vec![Change::RemoveRole("admin".into())], "built in"),
+            (
+                vec![ann(), role("r"), user("bob", &["r"], false), Change::RemoveRole("r".into())],
+                "bob has the role",
+            ),
+        ] {
+            let refusal = made(changes).err().expect(part).to_string();
+            assert!(refusal.contains(part), "{refusal}");
+        }
+        assert!(check_password("eleven char").is_err() && check_password("twelve chars").is_ok());
+    }
+
+    #[test]
+    fn single_sign_on_never_becomes_a_user_with_a_password() {
+        let accounts = made([user("ann", &["admin"], true), user("bob", &["auditor"], false)]).unwrap();
+        let roles = |name: &str, roles: &[&str]| {
+            let group_roles = Some(roles.iter().map(|role| role.to_string()).collect());
+            accounts.rights_of(&accounts.identity(name, group_roles)).map(|rights| rights.roles().join(" "))
+        };
+        assert_eq!(roles("ann", &["monitor"]), None);
+        assert_eq!(roles("bob", &["monitor"]).unwrap(), "auditor monitor");
+        assert_eq!(roles("eve", &["monitor"]).unwrap(), "monitor");
+        assert_eq!(roles("eve", &[]), None);
+    }
+
+    #[test]
+    fn sessions_end_with_their_time_their_password_and_their_number() {
+        let many = (0..30).map(|n| session(&format!("{n:02}"), "bob", 100 + n));
+        let accounts =
+            made([user("ann", &["admin"], true), session("a", "ann", 50)].into_iter().chain(many)).unwrap();
+        let keys = |accounts: &Accounts| accounts.sessions.keys().cloned().collect::<Vec<_>>();
+        assert_eq!(keys(&accounts), (10..30).map(|n| n.to_string()).chain(["a".into()]).collect::<Vec<_>>());
+        assert_eq!(keys(&accounts.with(user("bob", &[], true), false, 0).unwrap()), ["a"]);
+        assert_eq!(keys(&accounts.with(user("bob", &[], false), false, 128).unwrap()), ["29"]);
+    }
+
+    fn any_change() -> impl Strategy<Value = Change> {
+        let (name, role) = (|| prop_oneof!["ann", "bob"], || prop_oneof!["admin", "own", "monitor"]);
+        let grants = prop::sample::subsequence(
+            vec![Grant::Permission(Permission::Admin), Grant::Call("P".into())],
+            0..=2,
+        );
+        prop_oneof![
+            3 => (name(), role(), any::<bool>()).prop_map(|(name, role, password)| user(&name, &[&role], password)),
+            1 => (name(), any::<Option<bool>>())
+                .prop_map(|(name, disabled)| Change::PutUser { name, verifier: None, roles: None, disabled }),
+            1 => name().prop_map(Change::RemoveUser),
+            2 => (role(), grants).prop_map(|(role, grants)| Change::PutRole(role, grants)),
+            1 => role().prop_map(Change::RemoveRole),
+            1 => ("[xy]", name()).prop_map(|(key, name)| session(&key, &name, 9)),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn the_rows_say_all_and_an_administrator_is_always_left(changes in prop::collection::vec(any_change(), 0..30)) {
+            let (mut accounts, mut rows) = (Accounts::default(), BTreeMap::new());
+            for (change, now_us) in changes.into_iter().zip(0..) {
+                let Ok(next) = accounts.with(change, accounts.users.is_empty(), now_us) else { continue };
+                let (put, remove) = next.changes_since(&accounts);
+                rows.extend(put.into_iter().map(|entry| (entry.name.clone(), entry)));
+                rows.retain(|name, _| !remove.contains(name));
+                let read = Accounts::read(0, &rows.values().cloned().collect::<Vec<_>>(), &BTreeMap::new());
+                prop_assert!(read.users == next.users && read.roles == next.roles && read.sessions == next.sessions);
+                prop_assert!(next.has_administrator() || accounts.users.is_empty() && next.users.is_empty());
+                accounts = read;
+            }
+        }
+    }
+}

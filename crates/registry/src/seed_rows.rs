@@ -1,0 +1,137 @@
+//! The rows that a schema's file writes, by INSERT and its like or by EXEC. They are written in the
+//! transaction that first brings the file's tables into the data, so they are there once or not at all, and
+//! no later start looks at them. It never knows: how a transaction becomes durable.
+
+use crate::registry::{RegisteredProcedure, Registry};
+use std::collections::BTreeSet;
+use tollgate_procedures::{
+    abort::Abort,
+    parameter::partition_of,
+    procedure::{Code, Kind, Procedure},
+    results::Results,
+    sql,
+    transaction::{MultiTx, Tx},
+};
+use tollgate_rules::CompiledCatalog;
+use tollgate_schema::{
+    catalog::{Catalog, ProcedureDecl},
+    codec::{ParamReader, ParamWriter},
+    ddl::{self, Piece},
+    ring::Ring,
+    value::Value,
+};
+use tollgate_storage::Store;
+
+/// Writes the rows of those schemas of which `before` had no table. `after`: the tables that the stores
+/// have now. Answers what was passed over; an error names the file and the line.
+pub fn write(
+    registry: &Registry,
+    (before, after): (&Catalog, &CompiledCatalog),
+    (stores, ring): (&mut [&mut Store], &Ring),
+    now_us: i64,
+) -> Result<Vec<String>, Abort> {
+    let sources = registry.new_sources(before);
+    if sources.is_empty() {
+        return Ok(Vec::new());
+    }
+    let registry = &registry.over(after.clone());
+    let mut writer = Writer { registry, stores, ring, now_us, passed_over: BTreeSet::new() };
+    for source in sources {
+        for statement in source.row_statements() {
+            writer.run(&statement).map_err(|abort| {
+                let reason = match abort {
+                    Abort::Write(error) => error.message(registry.catalog()),
+                    other => other.to_string(),
+                };
+                let (file, at) = source.place(statement.at);
+                Abort::Row(format!("schema {file}, the statement in line {}: {reason}", at.line))
+            })?;
+        }
+    }
+    Ok(writer.passed_over.into_iter().collect())
+}
+
+struct Writer<'a, 's> {
+    registry: &'a Registry,
+    stores: &'a mut [&'s mut Store],
+    ring: &'a Ring,
+    now_us: i64,
+    passed_over: BTreeSet<String>,
+}
+
+impl Writer<'_, '_> {
+    fn run(&mut self, statement: &Piece<'_>) -> Result<(), Abort> {
+        let registry = self.registry;
+        if !statement.word().starts_with("EXEC") {
+            let (name, sql) = (statement.word(), Some(statement.text.to_string()));
+            let declaration =
+                ProcedureDecl { name, directed: false, partition: None, allow: Vec::new(), class: None, sql };
+            let procedure = sql::procedure(&declaration, registry.catalog()).expect("it has SQL")?;
+            return self.call(&procedure, None, &[]);
+        }
+        let (name, values) = ddl::call_of(statement.rest()).map_err(Abort::Row)?;
+        // A policy's parameters may have to become tokens, which only a front end does.
+        let is_plain = |found: &&RegisteredProcedure| !found.procedure.internal && found.policy.is_none();
+        let found = registry.find(name).map(|id| registry.get(id));
+        match found.filter(is_plain) {
+            Some(found) => return self.call(&found.procedure, Some(found), &values),
+            None if found.is_some() || name.starts_with('@') => {
+                self.passed_over
+                    .insert(format!("EXEC {name} is passed over: it is called once the server runs"));
+            }
+            None => {
+                let unknown =
+                    || Abort::Row(format!("there is no procedure {name}{}", registry.did_you_mean(name)));
+                let reason = registry.missing(name).ok_or_else(unknown)?;
+                self.passed_over.insert(format!("EXEC {name} is passed over: {reason}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn call(
+        &mut self,
+        procedure: &Procedure,
+        registered: Option<&RegisteredProcedure>,
+        values: &[Value],
+    ) -> Result<(), Abort> {
+        let (mut parameters, mut answer) = (Vec::new(), Vec::new());
+        let mut writer = ParamWriter::new(&mut parameters);
+        values.iter().for_each(|value| _ = writer.put_value(value));
+        writer.finish();
+        let tables = registered.map_or(&[][..], |registered| &registered.tables);
+        let (now_us, seed) = (self.now_us, self.now_us as u64);
+        let code = match &procedure.code {
+            Code::Single(code) => code,
+            Code::Multi(code) => {
+                let stores = self.stores.iter_mut().map(|store| &mut **store).collect();
+                let mut tx = MultiTx::new(stores, self.ring, tables, now_us, seed);
+                return code(&mut tx, &parameters, &mut Results::new(&mut answer));
+            }
+        };
+        let partitions = match procedure.kind {
+            Kind::Single { parameter } => {
+                let key =
+                    ParamReader::new(&parameters).ok().and_then(|mut reader| reader.nth(parameter)?.ok());
+                let key = key.ok_or_else(|| {
+                    Abort::Row(format!("{} takes {} parameters", procedure.name, procedure.parameters.len()))
+                })?;
+                let partition = partition_of(self.ring, procedure.parameters[parameter].column_type, &key);
+                let partition = usize::from(partition.map_err(Abort::Row)?);
+                partition..partition + 1
+            }
+            Kind::Directed => 0..self.stores.len(),
+            Kind::Anywhere | Kind::Multi => 0..1,
+        };
+        for (partition, store) in partitions.clone().zip(&mut self.stores[partitions]) {
+            // It would else be free to write a replicated table in its partition alone.
+            let scope = store.narrow_guard();
+            let tx = Tx::new(store, tables, now_us, seed).in_partition(partition);
+            let mut tx = tx.asking(registered.and_then(|registered| registered.rule_evaluator()));
+            let outcome = code(&mut tx, &parameters, &mut Results::new(&mut answer));
+            scope.into_iter().for_each(|scope| store.guard(scope));
+            outcome?;
+        }
+        Ok(())
+    }
+}

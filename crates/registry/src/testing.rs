@@ -1,0 +1,401 @@
+//! Procedures run without a server, for their tests: in partitions as a server has them, by the same rules
+//! and with the same errors, at a time that the test sets. Nothing is kept on disk, nothing expires.
+//! Never knows: threads, clocks.
+//!
+//! ```ignore
+//! let mut database = Database::new(registry());
+//! database.call("VOUCHERS.insert", ("LATTE-7", 5)).unwrap();
+//! let receipt = database.call("Redeem", ("LATTE-7", "3.50")).unwrap();
+//! assert_eq!(receipt.get::<Decimal>("left"), Decimal::new(150, 2));
+//! ```
+
+use crate::registry::{ProcedureId, Registry};
+use std::{
+    ops::Range,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
+use tollgate_procedures::{
+    abort::{Abort, panic_text},
+    parameter::{FromParameter, ParameterError, partition_of},
+    procedure::{Code, Kind},
+    results::Results,
+    system_call::{Message, SystemCall},
+    transaction::{MultiTx, Tx},
+};
+use tollgate_rules::runtime::lists::{self, ListChange, ListEntry};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    codec::{Cursor, ParamReader, ParamWriter, RawParam, TableReader},
+    record,
+    ring::Ring,
+    value::{Value, compare},
+};
+use tollgate_storage::{ReadSnapshot, Savepoint, Scope, Store};
+
+const PARTITIONS: u16 = 4;
+
+/// 2024-01-01 00:00:00 UTC.
+const FIRST_MOMENT_US: i64 = 1_704_067_200_000_000;
+
+/// Rows in memory, and the procedures that may change them.
+pub struct Database {
+    /// What the clock says, in microseconds since 1970-01-01 UTC: 2024-01-01 until a test sets it. It is the
+    /// next call's time, unless the call before was as late.
+    pub now_us: i64,
+    last_us: i64,
+    registry: Registry,
+    ring: Arc<Ring>,
+    stores: Vec<Store>,
+    /// The stores' numbers of the first schema's tables.
+    tables: Vec<TableId>,
+}
+
+impl Database {
+    /// Without rows.
+    pub fn new(registry: Registry) -> Database {
+        let ring = Arc::new(Ring::new(PARTITIONS));
+        let catalog = registry.catalog().clone();
+        let tables = if registry.schemas() > 1 { registry.tables_of(1) } else { Vec::new() };
+        let store = |partition| {
+            let mut store = Store::new(catalog.clone());
+            store.set_home(ring.clone(), partition);
+            store
+        };
+        let mut stores: Vec<Store> = (0..PARTITIONS).map(store).collect();
+        for store in &mut stores {
+            lists::make(store, &tollgate_rules::lists_of(&catalog), FIRST_MOMENT_US).expect("new lists");
+            store.release_to(store.mark());
+            store.take_effects();
+        }
+        Database { now_us: FIRST_MOMENT_US, last_us: i64::MIN, registry, ring, stores, tables }
+    }
+
+    /// Calls a procedure as a client does, a table's own too: `("VOUCHERS.insert", ("LATTE-7", 5))`. After an
+    /// error nothing has changed; its text is what the client would read.
+    ///
+    /// # Panics
+    /// If there is no such procedure, or it runs in a partition that the caller names:
+    /// [`Database::call_in`] does that.
+    #[track_caller]
+    pub fn call(&mut self, procedure: &str, parameters: impl ToParameters) -> Result<Answer, Abort> {
+        let (id, parameters) = (self.find(procedure), encode(parameters));
+        let partitions = match self.registry.get(id).procedure.kind {
+            Kind::Single { parameter } => {
+                let partition = usize::from(self.partition_of_parameter(id, parameter, &parameters)?);
+                partition..partition + 1
+            }
+            Kind::Anywhere => 0..1,
+            Kind::Multi => 0..self.stores.len(),
+            Kind::Directed => panic!("{procedure} runs in the partition its caller names: use `call_in`"),
+        };
+        self.run(id, &parameters, partitions)
+    }
+
+    /// Calls a procedure in one of the four partitions, from 0.
+    ///
+    /// # Panics
+    /// If there is no such procedure.
+    #[track_caller]
+    pub fn call_in(
+        &mut self,
+        partition: usize,
+        procedure: &str,
+        parameters: impl ToParameters,
+    ) -> Result<Answer, Abort> {
+        self.run(self.find(procedure), &encode(parameters), partition..partition + 1)
+    }
+
+    /// The tables of the first schema, in the partition that the rows with this partitioning key are in: to
+    /// be looked at, or filled before a test.
+    ///
+    /// # Panics
+    /// If no row can have such a key.
+    #[track_caller]
+    pub fn partition_of(&mut self, key: impl Into<Value>) -> Tx<'_> {
+        let partition =
+            self.ring.partition_of_value(&key.into()).expect("a key is an integer, text or binary");
+        Tx::new(&mut self.stores[usize::from(partition)], &self.tables, self.now_us, 0)
+    }
+
+    /// Every row of a table, stream or view: a stream's in the order they were written, others sorted.
+    ///
+    /// # Panics
+    /// If there is none of that name.
+    #[track_caller]
+    pub fn table(&self, name: &str) -> Table {
+        let catalog = self.registry.catalog();
+        let id = catalog.find(name).unwrap_or_else(|| panic!("there is no table {name}"));
+        let def = catalog.table(id);
+        let stores = if catalog.is_replicated(id) { &self.stores[..1] } else { &self.stores[..] };
+        let mut rows = Vec::new();
+        for store in stores {
+            if def.is_stream() {
+                let stored = store.stream_read(id, 0, usize::MAX);
+                rows.extend(stored.map(|(_, at_us, row)| (at_us, record::decode_row(def, row))));
+            } else {
+                rows.extend(store.scan(id).map(|row| (0, record::decode_row(def, row.row()))));
+            }
+        }
+        if def.is_stream() {
+            rows.sort_by_key(|(at_us, _)| *at_us);
+        } else {
+            let pairs = |(_, a): &(i64, Vec<Value>), (_, b): &(i64, Vec<Value>)| {
+                let orders = a.iter().zip(b).map(|(a, b)| compare(a, b));
+                orders.fold(std::cmp::Ordering::Equal, std::cmp::Ordering::then)
+            };
+            rows.sort_by(pairs);
+        }
+        let visible = def.visible();
+        let columns = visible.iter().map(|column| column.name.clone()).collect();
+        let rows = rows.into_iter().map(|(_, mut row)| {
+            row.truncate(visible.len());
+            row
+        });
+        Table { columns, rows: rows.collect() }
+    }
+
+    /// The tables that there are.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.registry.catalog().clone()
+    }
+
+    /// Puts entries on a list of a pack, for good.
+    pub fn put_on_list(&mut self, list: &str, entries: &[String]) -> Result<(), Abort> {
+        let entry = |entry: &String| ListEntry {
+            entry: entry.clone(),
+            until_us: None,
+            reason: None,
+            author: None,
+            at_us: 0,
+        };
+        let put = entries.iter().map(entry).collect();
+        self.call_own(&ListChange { list: list.to_string(), put, remove: Vec::new() }).map(drop)
+    }
+
+    /// Calls a procedure of the server's own that runs in all partitions.
+    pub fn call_own<C: SystemCall>(&mut self, call: &C) -> Result<C::Answer, Abort> {
+        let mut parameters = Vec::new();
+        call.write(&mut parameters);
+        let answer = self.run_bytes(self.find(C::NAME), &parameters, 0..self.stores.len())?;
+        Ok(Message::read(&mut answer[size_of::<i32>()..].into()).expect("it was written just now"))
+    }
+
+    /// The time that the next call will have.
+    pub(crate) fn next_us(&self) -> i64 {
+        self.now_us.max(self.last_us + 1)
+    }
+
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// A view of each partition.
+    pub fn freeze(&self) -> Vec<ReadSnapshot> {
+        self.stores.iter().map(Store::freeze).collect()
+    }
+
+    /// Changes the schema, as a running server does.
+    pub fn change(&mut self, mut change: crate::schema_change::SchemaChange) {
+        tollgate_procedures::tasks::Task::run(&mut change, &mut self.stores.iter_mut().collect::<Vec<_>>())
+            .unwrap();
+        self.stores.iter_mut().for_each(|store| store.release_to(store.mark()));
+        self.registry = self.registry.over(change.after().clone());
+    }
+
+    #[track_caller]
+    fn find(&self, procedure: &str) -> ProcedureId {
+        self.registry.find(procedure).unwrap_or_else(|| panic!("there is no procedure {procedure}"))
+    }
+
+    fn partition_of_parameter(
+        &self,
+        id: ProcedureId,
+        parameter: usize,
+        parameters: &[u8],
+    ) -> Result<u16, Abort> {
+        let procedure = &self.registry.get(id).procedure;
+        let raw = ParamReader::new(parameters).ok().and_then(|mut reader| reader.nth(parameter)?.ok());
+        let key = &procedure.parameters[parameter];
+        match raw {
+            None => {
+                let given = ParamReader::new(parameters).map_or(0, |reader| reader.total());
+                Err(ParameterError::count(&procedure.name, procedure.parameters.len(), given).into())
+            }
+            Some(raw) => partition_of(&self.ring, key.column_type, &raw)
+                .map_err(|reason| ParameterError::value(&key.name, parameter, reason).into()),
+        }
+    }
+
+    fn run(&mut self, id: ProcedureId, parameters: &[u8], partitions: Range<usize>) -> Result<Answer, Abort> {
+        self.run_bytes(id, parameters, partitions).map(|tables| Answer::read(&tables))
+    }
+
+    /// The result tables as they are written.
+    fn run_bytes(
+        &mut self,
+        id: ProcedureId,
+        parameters: &[u8],
+        partitions: Range<usize>,
+    ) -> Result<Vec<u8>, Abort> {
+        let registered = self.registry.get(id);
+        let procedure = &registered.procedure;
+        self.last_us = self.next_us();
+        let (now_us, seed) = (self.last_us, self.last_us as u64);
+        let stores = &mut self.stores[partitions];
+        let marks: Vec<Savepoint> = stores.iter().map(Store::mark).collect();
+        let scope = if procedure.kind == Kind::Multi { Scope::All } else { Scope::One };
+        for store in stores.iter_mut() {
+            store.guard(scope);
+            store.guard_tokens(registered.token_columns.as_ref());
+        }
+        let mut tables = Vec::new();
+        let mut results = Results::new(&mut tables);
+        let outcome = catch_unwind(AssertUnwindSafe(|| match &procedure.code {
+            Code::Single(code) => {
+                let tx = Tx::new(&mut stores[0], &registered.tables, now_us, seed);
+                code(&mut tx.asking(registered.rule_evaluator()), parameters, &mut results)
+            }
+            Code::Multi(code) => {
+                let stores = stores.iter_mut().collect();
+                let mut tx = MultiTx::new(stores, &self.ring, &registered.tables, now_us, seed);
+                code(&mut tx, parameters, &mut results)
+            }
+        }));
+        let refused = stores.iter_mut().filter_map(Store::unguard).reduce(|first, _| first);
+        let wrote = stores.iter().zip(&marks).any(|(store, mark)| store.mark() != *mark);
+        let outcome = match outcome {
+            Err(panic) => Err(Abort::Internal(panic_text(&*panic))),
+            Ok(Err(Abort::Write(error))) => Err(Abort::Row(error.message(self.registry.catalog()))),
+            Ok(Err(abort)) => Err(abort),
+            Ok(Ok(())) => match refused {
+                Some(error) => Err(Abort::Row(error.message(self.registry.catalog()))),
+                None if procedure.read_only && wrote => {
+                    Err(Abort::Internal("a read-only procedure wrote".to_string()))
+                }
+                None => Ok(tables),
+            },
+        };
+        for (store, mark) in stores.iter_mut().zip(marks) {
+            if outcome.is_err() {
+                store.rollback_to(mark);
+            }
+            store.release_to(store.mark());
+            store.take_effects();
+        }
+        outcome
+    }
+}
+
+/// The parameters of a call: a tuple of up to twelve values, `(5,)` for one of them, `()` for none.
+pub trait ToParameters {
+    fn to_parameters(self) -> Vec<Value>;
+}
+
+impl ToParameters for Vec<Value> {
+    fn to_parameters(self) -> Vec<Value> {
+        self
+    }
+}
+
+impl ToParameters for () {
+    fn to_parameters(self) -> Vec<Value> {
+        Vec::new()
+    }
+}
+
+macro_rules! tuples {
+    ($($($value:ident)*;)*) => {$(
+        impl<$($value: Into<Value>),*> ToParameters for ($($value,)*) {
+            fn to_parameters(self) -> Vec<Value> {
+                #[allow(non_snake_case, reason = "the type's name stands for its value")]
+                let ($($value,)*) = self;
+                vec![$($value.into()),*]
+            }
+        }
+    )*};
+}
+
+tuples! {
+    A; A B; A B C; A B C D; A B C D E; A B C D E F; A B C D E F G; A B C D E F G H; A B C D E F G H I;
+    A B C D E F G H I J; A B C D E F G H I J K; A B C D E F G H I J K L;
+}
+
+fn encode(parameters: impl ToParameters) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut writer = ParamWriter::new(&mut bytes);
+    for value in parameters.to_parameters() {
+        writer.put_value(&value);
+    }
+    writer.finish();
+    bytes
+}
+
+/// What a procedure answered.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Answer {
+    pub tables: Vec<Table>,
+}
+
+impl Answer {
+    fn read(bytes: &[u8]) -> Answer {
+        let mut cursor = Cursor::new(bytes);
+        let mut tables = Vec::new();
+        while !cursor.is_empty() {
+            let body = cursor.nullable_bytes("table").ok().flatten().expect("it was written just now");
+            let reader = TableReader::new(body).expect("it was written just now");
+            tables.push(Table {
+                columns: reader.columns().map(|(name, _)| name.to_owned()).collect(),
+                rows: reader.to_values().expect("it was written just now"),
+            });
+        }
+        Answer { tables }
+    }
+
+    /// The first row's value in the column of that name, in any case.
+    ///
+    /// # Panics
+    /// If there is no row, no such column, or the value is no `T`.
+    #[track_caller]
+    pub fn get<T: FromParameter>(&self, column: &str) -> T {
+        let values = self.tables.first().expect("the procedure answers with a table").column(column);
+        values.into_iter().next().expect("the answer has a row")
+    }
+
+    /// The value of a procedure that returns a single one.
+    ///
+    /// # Panics
+    /// If it answered anything else, or the value is no `T`.
+    #[track_caller]
+    pub fn scalar<T: FromParameter>(&self) -> T {
+        match &self.tables[..] {
+            [Table { rows, .. }] if rows.len() == 1 && rows[0].len() == 1 => of_value(&rows[0][0]),
+            other => panic!("this is not a single value: {other:?}"),
+        }
+    }
+}
+
+/// Rows of an answer, or of a table.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Table {
+    pub columns: Vec<String>,
+    pub rows: Vec<Vec<Value>>,
+}
+
+impl Table {
+    /// The values of the column of that name, in any case.
+    ///
+    /// # Panics
+    /// If there is no such column, or a value is no `T`.
+    #[track_caller]
+    pub fn column<T: FromParameter>(&self, name: &str) -> Vec<T> {
+        let column = self.columns.iter().position(|column| column.eq_ignore_ascii_case(name));
+        let column = column.unwrap_or_else(|| panic!("there is no column {name}, only {:?}", self.columns));
+        self.rows.iter().map(|row| of_value(&row[column])).collect()
+    }
+}
+
+#[track_caller]
+fn of_value<T: FromParameter>(value: &Value) -> T {
+    T::from_parameter(&RawParam::from(value)).unwrap_or_else(|reason| panic!("{value:?}: {reason}"))
+}

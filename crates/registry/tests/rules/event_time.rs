@@ -1,0 +1,124 @@
+//! Bounds on event timestamps, and the shipped limits under backdating.
+
+use super::{
+    edge_cases::{edited, running},
+    operations::{DAY_US, MINUTE_US, wallet_with},
+    *,
+};
+
+fn with_settings(settings: &str) -> PackDef {
+    edited("time = 'at'", &format!("time = 'at', id = 'size'{settings}"), "")
+}
+
+/// Sends one event to a new database. `at_us` maps the clock to the event's timestamp.
+fn send(settings: &str, at_us: impl Fn(i64) -> i64) -> Result<(), String> {
+    let mut database = running(&with_settings(settings));
+    database.now_us += MINUTE_US;
+    let result = database.call("things", (1, Value::Timestamp(at_us(database.now_us)), 1, 1, "k"));
+    assert_eq!(database.table("things").rows.len(), usize::from(result.is_ok()));
+    result.map(drop).map_err(|error| error.to_string())
+}
+
+#[test]
+fn timestamps_are_bounded_relative_to_the_clock() {
+    for (settings, limit_us, key) in [
+        ("", -DAY_US, "max_age"),
+        ("", 5 * MINUTE_US, "max_ahead"),
+        (", max_age = '7d'", -7 * DAY_US, "max_age"),
+        (", max_ahead = '1d'", DAY_US, "max_ahead"),
+        (", time_mode = 'arrival'", -DAY_US, "max_age"),
+        (", time_mode = 'replay'", 5 * MINUTE_US, "max_ahead"),
+    ] {
+        assert_eq!(send(settings, |now| now + limit_us), Ok(()));
+        let error = send(settings, |now| now + limit_us + limit_us.signum()).unwrap_err();
+        assert!(error.contains(key), "{settings}: {error}");
+    }
+    assert_eq!(send(", time_mode = 'replay'", |now| now - 9_000 * DAY_US), Ok(()));
+}
+
+#[test]
+fn epoch_values_in_the_wrong_unit_are_rejected_in_every_mode() {
+    for mode in ["event", "arrival", "replay"] {
+        for per_second in [1, 1_000, 1_000_000_000] {
+            let error =
+                send(&format!(", time_mode = '{mode}'"), |now| now / 1_000_000 * per_second).unwrap_err();
+            assert!(error.contains("check its unit"), "{mode}, {per_second}: {error}");
+        }
+    }
+}
+
+#[test]
+fn a_retry_gets_its_stored_decision_at_any_age() {
+    for mode in ["event", "arrival"] {
+        let mut database = running(&with_settings(&format!(", time_mode = '{mode}'")));
+        let event = (1, Value::Timestamp(database.now_us - MINUTE_US), 9, 1, "k");
+        let first = database.call("things", event.clone()).unwrap();
+        database.now_us += 3 * DAY_US;
+        assert_eq!(database.call("things", event).unwrap(), first);
+    }
+}
+
+#[test]
+fn contradictory_settings_are_rejected() {
+    for (settings, expected) in [
+        (", time_mode = 'replay', max_age = '1d'", "remove it or max_age"),
+        (", time_mode = 'arrival', alert_if_late = true", "remove it or alert_if_late"),
+        (", time_mode = 'wall'", "unknown variant"),
+    ] {
+        let error = Registry::new().pack(&with_settings(settings)).map(drop).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn callers_cannot_move_the_windows_of_shipped_limits() {
+    for name in ["bank", "bonus", "catalogue", "payments", "wallet"] {
+        for policy in database(name).registry().policies().iter().filter(|policy| policy.keeps_decisions()) {
+            let has_windows = policy.logic.program.windows().next().is_some();
+            assert!(!has_windows || !policy.event.uses_caller_time(), "{}", policy.id.full_name);
+        }
+    }
+}
+
+#[test]
+fn check_warns_when_callers_control_windows_by_default() {
+    let pack = wallet_with(&[("time_mode = 'replay'", "")]);
+    let (_, found) = check_pack(&Registry::new(), &pack).unwrap();
+    assert!(
+        matches!(&found[..], [one] if one.to_string().contains("a backdated event can evade")),
+        "{found:?}"
+    );
+}
+
+#[test]
+fn a_late_event_alerts_for_the_decision_it_would_have_changed() {
+    let case = r#"
+[[case]]
+name = "a late event tells of the one decision that it would have changed"
+[[case.event]]
+at = "2026-03-02 10:01:00"
+body = { wallet_id = "w", spend_id = "s1", cents = 1, at = "2026-03-02 10:00:10" }
+expect = { action = "PASS" }
+[[case.event]]
+at = "2026-03-02 10:02:00"
+body = { wallet_id = "w", spend_id = "s2", cents = 1, at = "2026-03-02 10:00:20" }
+expect = { action = "PASS" }
+[[case.event]]
+at = "2026-03-02 10:03:00"
+body = { wallet_id = "w", spend_id = "s3", cents = 1, at = "2026-03-02 10:00:30" }
+expect = { action = "PASS" }
+[[case.event]]
+at = "2026-03-02 10:04:00"
+body = { wallet_id = "w", spend_id = "s4", cents = 1, at = "2026-03-02 10:00:15" }
+expect = { action = "PASS" }
+[[case.event]]
+at = "2026-03-02 10:06:00"
+alerts = 1
+body = { wallet_id = "w", spend_id = "s5", cents = 1 }
+expect = { action = "PASS" }
+"#;
+    let mut pack = wallet_with(&[]);
+    pack.files.push(("spends.test.toml".to_string(), case.to_string()));
+    let (registry, _) = check_pack(&Registry::new(), &pack).unwrap();
+    assert_eq!(pack_tests::run(&registry, &pack).unwrap()[0].failure, None);
+}

@@ -1,0 +1,425 @@
+//! Running totals give what a walk over a plain list of the rows gives, whatever happens to those, and their
+//! work and memory are bounded.
+
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+use std::{
+    cell::Cell,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+use tollgate_cel::RuleInputs;
+use tollgate_registry::Registry;
+use tollgate_rules::{
+    Policy, compile,
+    runtime::inputs::{StoreInputs, Stores},
+};
+use tollgate_schema::{
+    catalog::{PackDef, TableId},
+    ddl, record,
+    row::{RowBuf, RowRef},
+    value::{Decimal, Value},
+};
+use tollgate_storage::{Measure, Store, Summands, Timeline, dynamic};
+
+const MINUTE_US: i64 = 60_000_000;
+/// Where rows have their time: behind the user.
+const TIME_OFFSET: usize = 8;
+const HISTORY: &str = "shop INTEGER";
+
+/// Conditions about the history `H`. The first two programs need no walk.
+const PROGRAMS: [&[&str]; 4] = [
+    &[
+        "H.within('9h').size() > 1",
+        "H.within('10m').map(p, p.cents).avg() > 1",
+        "H.this('hour').exists(p, p.label == 'fraud')",
+        "H.within('9h').filter(p, p.label == 'fraud').size() > 1",
+    ],
+    // It differs in a constant alone, and must not be taken for the first.
+    &[
+        "H.within('9h').size() > 1",
+        "H.within('10m').map(p, p.cents).avg() > 1",
+        "H.this('hour').exists(p, p.label == 'fine')",
+        "H.within('9h').filter(p, p.label == 'fine').size() > 1",
+    ],
+    &[
+        "H.filter(p, 100 / p.cents > 3 || p.label.matches('^fr')).map(p, p.cents * 2).sum() > 1",
+        "H.this('day', 'Asia/Kolkata').filter(p, !(p.cents > 5)).size() > 1",
+        "H.within('2m').all(p, p.cents > 0)",
+        "H.within('1h').filter(p, p.cents > cents).size() > 1",
+        "H.within('20m').map(p, p.cents).distinct().size() > 1",
+    ],
+    &["H.within('4h').map(p, p.price).sum() > 1", "H.within('4h').map(p, p.cents).sum() > 1"],
+];
+
+fn pack(shop: &str, conditions: &[&str]) -> PackDef {
+    let schema = format!(
+        "CREATE TABLE sales (user_id BIGINT NOT NULL, at TIMESTAMP NOT NULL, number BIGINT NOT NULL,
+            cents BIGINT, price DECIMAL, label VARCHAR(8), {shop});
+        PARTITION TABLE sales ON COLUMN user_id;
+        CREATE INDEX of_user ON sales (user_id, at);
+        CREATE INDEX of_shop ON sales (shop, at);"
+    );
+    let mut policy =
+        "policy = 'sales'\nevent = { table = 'sales', time = 'at' }\notherwise = { action = 'PASS' }
+        entities = { user = 'user_id', seller = { column = 'shop', read = 'strict' } }\n"
+            .to_string();
+    for (number, condition) in conditions.iter().enumerate() {
+        for entity in ["user", "seller"] {
+            let when = condition.replace('H', &format!("{entity}.sales"));
+            policy += &format!("[[rule]]\nname = '{entity}{number}'\nwhen = \"{when}\"\naction = 'STOP'\n");
+        }
+    }
+    PackDef {
+        name: "sales".into(),
+        files: vec![("schema.sql".into(), schema), ("sales.toml".into(), policy)],
+    }
+}
+
+fn time_of(row: RowRef<'_>) -> i64 {
+    row.integer(TIME_OFFSET, 8)
+}
+
+/// Walks plain lists and counts the walks. With `stored` it has the store's totals, too.
+struct ListFacts<'a> {
+    rows: &'a [Vec<RowRef<'a>>; 2],
+    stored: Option<&'a StoreInputs<'a>>,
+    walks: Cell<usize>,
+}
+
+impl RuleInputs for ListFacts<'_> {
+    fn is_known(&self, _: usize) -> bool {
+        true
+    }
+
+    fn row(&self, _: usize) -> Option<RowRef<'_>> {
+        None
+    }
+
+    fn visit_history<'a>(
+        &'a self,
+        entity: usize,
+        _: usize,
+        until_us: i64,
+        visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+        self.walks.set(self.walks.get() + 1);
+        self.rows[entity].iter().rev().copied().skip_while(|row| time_of(*row) > until_us).all(visit);
+    }
+
+    fn timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
+        self.stored?.timeline(entity, history)
+    }
+
+    fn is_listed(&self, _: usize, _: &Value) -> bool {
+        false
+    }
+}
+
+/// Two partitions, a follower of each, and the list of their rows by time.
+struct Model {
+    shop: &'static str,
+    table: TableId,
+    leaders: [Store; 2],
+    followers: [Store; 2],
+    rows: Vec<Arc<(Vec<Value>, RowBuf)>>,
+    random: SmallRng,
+    minute: i64,
+}
+
+fn partition_of(values: &[Value]) -> usize {
+    values[0].as_integer().unwrap() as usize % 2
+}
+
+impl Model {
+    fn new(shop: &'static str, seed: u64) -> Model {
+        let catalog = Registry::new().pack(&pack(shop, PROGRAMS[0])).unwrap().catalog().clone();
+        let [leaders, followers] = [(); 2].map(|()| [(); 2].map(|()| Store::new(catalog.clone())));
+        let (table, random) = (catalog.find("sales").unwrap(), SmallRng::seed_from_u64(seed));
+        Model { shop, table, leaders, followers, rows: Vec::new(), random, minute: 400 }
+    }
+
+    fn policy(&self, conditions: &[&str]) -> Policy {
+        compile(self.leaders[0].catalog(), &pack(self.shop, conditions)).unwrap().policies.remove(0)
+    }
+
+    /// Times are whole minutes or next to one, so that many are equal, and many on the edge of a window.
+    fn event(&mut self) -> Vec<Value> {
+        let random = &mut self.random;
+        let late = [0, 0, 0, 1, 3, -20, random.random_range(0..600)][random.random_range(0..7)];
+        let at_us = (self.minute - late) * MINUTE_US + [0, 0, 0, 1, -1][random.random_range(0..5)];
+        let (cents, price) = match random.random_range(0..1500) {
+            0 => (Value::BigInt(i64::MAX), Value::Decimal(Decimal(9 * 10_i128.pow(37)))),
+            1..200 => (Value::Null, Value::Null),
+            number => (Value::BigInt(number % 50 - 5), Value::Decimal(Decimal::new(number - 500, 2))),
+        };
+        let label = [Value::Null, "fraud".into(), "fine".into()][random.random_range(0..3)].clone();
+        let [user, shop] = [(); 2].map(|()| [0, 1, 3, 2, 2, 2, 2, 2, 2, 1][random.random_range(0..10)]);
+        let shop = if self.shop.contains("VARCHAR") {
+            Value::Varchar("s".repeat(shop))
+        } else {
+            Value::Integer(shop as i32)
+        };
+        let number = Value::BigInt(random.random_range(0..i64::MAX));
+        vec![Value::BigInt(user as i64), Value::Timestamp(at_us), number, cents, price, label, shop]
+    }
+
+    fn list(&mut self, values: Vec<Value>) -> RowBuf {
+        let (mut row, table) = (RowBuf::default(), self.leaders[0].catalog().table(self.table));
+        record::encode_row(table, &values, 0, &mut row.fixed, &mut row.tail).unwrap();
+        let place = self.rows.partition_point(|other| time_of(other.1.as_ref()) <= time_of(row.as_ref()));
+        self.rows.insert(place, Arc::new((values, row.clone())));
+        row
+    }
+
+    fn insert(&mut self, values: Vec<Value>) {
+        let (partition, row) = (partition_of(&values), self.list(values));
+        self.leaders[partition].insert(self.table, row.as_ref()).unwrap();
+    }
+
+    fn delete(&mut self, place: usize) -> Vec<Value> {
+        let (values, row) = &*self.rows.remove(place);
+        assert!(
+            dynamic::delete_row(&mut self.leaders[partition_of(values)], self.table, row.as_ref()).unwrap()
+        );
+        values.clone()
+    }
+
+    fn change(&mut self) {
+        let (event, any) = (self.event(), self.random.random_range(0..self.rows.len().max(1)));
+        match self.random.random_range(0..12) {
+            _ if self.rows.is_empty() => self.insert(event),
+            0 => drop(self.delete(any)),
+            1 | 2 => {
+                let mut values = self.delete(any);
+                values[5] = event[5].clone();
+                self.insert(values);
+            }
+            3 if self.shop.contains("PRIMARY") => {
+                let mut values = self.rows.remove(any).0.clone();
+                values[3] = event[3].clone();
+                let key =
+                    [0, 2].map(|column| (values[column].as_integer().unwrap() ^ i64::MIN).to_be_bytes());
+                let (partition, row) = (partition_of(&values), self.list(values));
+                let id = self.leaders[partition].find(self.table, &key.concat()).unwrap();
+                self.leaders[partition].update_fixed(self.table, id, &row.fixed).unwrap();
+            }
+            _ => self.insert(event),
+        }
+    }
+
+    fn alter(&mut self, statement: &str) {
+        let mut catalog = (**self.leaders[0].catalog()).clone();
+        ddl::change(&mut catalog, statement).unwrap();
+        let catalog = Arc::new(catalog);
+        self.leaders.iter_mut().for_each(|store| store.change_catalog(&catalog, 0).unwrap());
+        std::mem::take(&mut self.rows).iter().for_each(|row| drop(self.list(row.0.clone())));
+    }
+
+    fn commit(&mut self) {
+        for (leader, follower) in self.leaders.iter_mut().zip(&mut self.followers) {
+            leader.release_to(leader.mark());
+            follower.apply(&leader.take_effects()).unwrap();
+        }
+    }
+
+    /// Compares what a policy sees of an event with the list. Answers how many walks it still took.
+    fn compare(&self, stores: &[Store; 2], policy: &Policy, event: &[Value]) -> usize {
+        let Value::Timestamp(at_us) = event[1] else { unreachable!() };
+        let rows = [0, 6].map(|key| {
+            self.rows
+                .iter()
+                .filter(|row| row.0[key] == event[key])
+                .map(|row| row.1.as_ref())
+                .collect::<Vec<_>>()
+        });
+        let all = stores.each_ref();
+        let stored =
+            StoreInputs::new(&policy.sources, Stores::unwatched(all[partition_of(event)], &all, 0), event);
+        let [list, totals] =
+            [None, Some(&stored)].map(|stored| ListFacts { rows: &rows, stored, walks: Cell::new(0) });
+        let expected = policy.logic.program.observe(event, at_us, &list);
+        assert_eq!(policy.logic.program.observe(event, at_us, &totals), expected, "{event:?}");
+        assert_eq!(policy.logic.program.observe(event, at_us, &stored), expected, "{event:?}");
+        totals.walks.get()
+    }
+}
+
+fn totals_follow_the_rows(shop: &'static str, seed: u64) {
+    const ROUNDS: usize = 600;
+    let mut model = Model::new(shop, seed);
+    let policies = PROGRAMS.map(|conditions| model.policy(conditions));
+    let mut without_walk = 0;
+    for round in 0..ROUNDS {
+        model.minute += model.random.random_range(0..5);
+        let (marks, rows) = (model.leaders.each_ref().map(Store::mark), model.rows.clone());
+        let mut is_undone = model.random.random_bool(0.2);
+        (0..12).for_each(|_| model.change());
+        match round {
+            200 => model.alter("CREATE INDEX by_time ON sales (at)"),
+            250 | 350 => {
+                model.alter("ALTER TABLE sales ADD COLUMN note INTEGER");
+                (0..12).for_each(|_| model.change());
+                is_undone = round == 250;
+            }
+            _ => {}
+        }
+        // Rows expire, and once nearly all of them do.
+        let kept_minutes = if round == 480 { 10 } else { 700 };
+        while time_of(model.rows[0].1.as_ref()) < (model.minute - kept_minutes) * MINUTE_US {
+            model.delete(0);
+        }
+        let (event, policy) = (model.event(), &policies[round % policies.len()]);
+        without_walk += usize::from(model.compare(&model.leaders, policy, &event) == 0);
+        if is_undone && round != 480 {
+            model.leaders.iter_mut().zip(marks).for_each(|(store, mark)| store.rollback_to(mark));
+            model.rows = rows;
+            model.compare(&model.leaders, policy, &event);
+        }
+        model.commit();
+        if round % 3 == 0 {
+            model.compare(&model.followers, policy, &event);
+        }
+    }
+    assert!(without_walk > ROUNDS / 6, "totals answered only {without_walk} times");
+}
+
+#[test]
+fn totals_follow_the_rows_of_a_history() {
+    totals_follow_the_rows(HISTORY, 1);
+}
+
+#[test]
+fn totals_follow_the_rows_of_a_key_that_is_a_text() {
+    totals_follow_the_rows("shop VARCHAR(8)", 2);
+}
+
+#[test]
+fn totals_follow_the_rows_of_a_keyed_table() {
+    totals_follow_the_rows("shop INTEGER, PRIMARY KEY (user_id, number)", 3);
+}
+
+fn sale(at_us: i64, price: i128) -> Vec<Value> {
+    let (two, price) = (Value::BigInt(2), Value::Decimal(Decimal(price)));
+    vec![two.clone(), Value::Timestamp(at_us), two.clone(), two, price, Value::Null, Value::Integer(2)]
+}
+
+#[test]
+fn rules_that_ask_the_same_share_totals_across_a_deployment() {
+    let mut model = Model::new(HISTORY, 0);
+    (0..500).for_each(|at_us| model.insert(sale(at_us, 1)));
+    assert_eq!(model.compare(&model.leaders, &model.policy(PROGRAMS[0]), &sale(500, 1)), 2);
+    model.alter("CREATE TABLE other (id INTEGER)");
+    let next: Vec<_> = ["cents > 7"].iter().chain(PROGRAMS[0].iter().rev()).copied().collect();
+    let next = model.policy(&next);
+    for at_us in [500, i64::MAX, i64::MIN + 1, 250] {
+        assert_eq!(model.compare(&model.leaders, &next, &sale(at_us, 1)), 0);
+    }
+}
+
+#[test]
+fn a_sum_that_wraps_around_is_not_taken_for_a_small_one() {
+    let mut model = Model::new(HISTORY, 0);
+    (0..400).for_each(|at_us| model.insert(sale(at_us, 1 << 126)));
+    model.compare(&model.leaders, &model.policy(PROGRAMS[3]), &sale(400, 1));
+}
+
+/// Counts rows, and how often it was shown one.
+#[derive(Debug, Default)]
+struct Counter(AtomicUsize);
+
+impl Summands for Counter {
+    fn add(&self, _: RowRef<'_>, totals: &mut [i128]) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        totals[0] += 1;
+    }
+}
+
+#[test]
+fn work_and_memory_are_bounded() {
+    const ROWS: i64 = 10_000;
+    for index in [None, Some(1)] {
+        let (mut model, counter) = (Model::new(HISTORY, 0), Arc::new(Counter::default()));
+        let measure = Measure { signature: 0, width: 1, edges: 2, summands: counter.clone() };
+        let work = |model: &Model, after_us: i64, until_us: i64| {
+            let timeline =
+                Timeline { stores: &[&model.leaders[0]], table: model.table, index, key: &Value::BigInt(2) };
+            let totals = timeline.totals(&measure, &[after_us, until_us]);
+            assert_eq!(totals[1] - totals[0], i128::from(until_us - after_us));
+            counter.0.swap(0, Ordering::Relaxed)
+        };
+        // The follower has the same rows and no totals.
+        let bytes = |model: &mut Model| {
+            model.commit();
+            let of = |store: &Store| store.memory()[usize::from(model.table)].index_bytes as i64;
+            of(&model.leaders[0]) - of(&model.followers[0])
+        };
+        (1..=ROWS).for_each(|at_us| model.insert(sale(at_us, 1)));
+        assert_eq!(work(&model, 0, 10), 10);
+        assert_eq!(bytes(&mut model) > 0, index.is_some(), "few rows get totals only if they are scattered");
+        assert!(work(&model, 0, ROWS) < ROWS as usize + 30);
+        let mut steps = 0;
+        for step in 1..500 {
+            model.insert(sale(ROWS + step, 1));
+            // Events overtake each other.
+            let edge_us = step + step % 2 * 2;
+            let rows = work(&model, edge_us, ROWS + edge_us - 2);
+            assert!(rows < 30, "{rows} rows for one event");
+            steps += rows;
+        }
+        assert!(steps < 500 * 5, "{steps} rows");
+        for late in [3_000, 10, 4_000, 777] {
+            assert!(work(&model, ROWS / 2 - late, ROWS - late) < 400);
+        }
+        assert!((1..2 * ROWS).contains(&bytes(&mut model)));
+        while model.rows.len() > 20 {
+            model.delete(0);
+            work(&model, ROWS + 490, ROWS + 499);
+            let rows = model.rows.len() as i64;
+            assert!(rows % 20 != 0 || bytes(&mut model) < 8 * rows);
+        }
+        (1..=500).for_each(|at_us| model.insert(sale(at_us, 1)));
+        work(&model, 0, 500);
+        assert!(bytes(&mut model) > 0);
+        (501..ROWS).for_each(|at_us| model.insert(sale(at_us, 1)));
+        assert_eq!(bytes(&mut model), 0, "totals that nobody asks for are dropped");
+    }
+}
+
+#[test]
+fn small_keys_have_totals_as_far_as_the_table_has_rows_and_for_a_while() {
+    const SHOPS: i64 = 100;
+    let (mut model, counter) = (Model::new(HISTORY, 0), Arc::new(Counter::default()));
+    let measure = Measure { signature: 0, width: 1, edges: 2, summands: counter };
+    let sell = |model: &mut Model, at_us: i64| {
+        model.insert([&sale(at_us, 1)[..6], &[Value::Integer((at_us % SHOPS) as i32)]].concat());
+    };
+    // Whether the shop has totals after it was asked for.
+    let ask = |model: &Model, shop: i64| {
+        let (stores, key) = (&[&model.leaders[0]], &Value::BigInt(shop));
+        let timeline = Timeline { stores, table: model.table, index: Some(1), key };
+        let totals = timeline.totals(&measure, &[-1, 20 * SHOPS - 1]);
+        assert!(totals[1] - totals[0] <= 20);
+        timeline.has_totals(&measure)
+    };
+    (0..20 * SHOPS).for_each(|at_us| sell(&mut model, at_us));
+    let with_totals = (0..SHOPS).filter(|shop| ask(&model, *shop)).count();
+    assert!((5..20).contains(&with_totals), "{with_totals} shops have totals");
+
+    // The first shops are not asked for any more, so the last one gets its turn, in a table of the same size.
+    let gets_its_turn = (0..50_000).any(|_| {
+        let row = model.delete(model.rows.len() - 1);
+        model.insert(row);
+        ask(&model, SHOPS - 1)
+    });
+    assert!(gets_its_turn);
+
+    (0..SHOPS).for_each(|shop| _ = ask(&model, shop));
+    while model.rows.len() > 100 {
+        model.delete(0);
+    }
+    model.commit();
+    let bytes = |store: &Store| store.memory()[usize::from(model.table)].index_bytes;
+    assert!(bytes(&model.leaders[0]) < bytes(&model.followers[0]) + 8 * 100);
+}

@@ -1,0 +1,280 @@
+//! What reports and back-tests count: how good some rules were, and where two versions differ.
+
+use super::Labels;
+use crate::{
+    Policy,
+    casework::explanation::json_of,
+    hex,
+    model::{DecisionId, iso, text_of},
+    runtime::stored_decision::StoredDecision,
+};
+use rustc_hash::{FxHashMap, FxHashSet};
+use serde_json::{Value as Json, json};
+use std::{borrow::Cow, collections::BTreeMap};
+use tollgate_procedures::transaction::Outcome;
+use tollgate_schema::{
+    timestamp::MICROS_PER_DAY,
+    types::Type,
+    value::{Decimal, Value, convert},
+};
+
+const EXAMPLES_MAX: usize = 5;
+
+/// An event, and what became of it.
+pub(super) struct Sample<'a> {
+    policy: &'a Policy,
+    id: &'a DecisionId,
+    decision: &'a StoredDecision<'a>,
+    label: Option<&'a str>,
+    is_fraud: bool,
+    money: Decimal,
+}
+
+impl<'a> Sample<'a> {
+    /// The decision's event has the policy's columns.
+    pub(super) fn new(
+        policy: &'a Policy,
+        id: &'a DecisionId,
+        decision: &'a StoredDecision<'a>,
+        labels: &'a Labels,
+    ) -> Sample<'a> {
+        let label = labels.get(id, &decision.event[policy.home()]);
+        let money = match policy.event.money.map(|money| convert(&decision.event[money], Type::Decimal)) {
+            Some(Ok(Value::Decimal(money))) => money,
+            _ => Decimal(0),
+        };
+        Sample { policy, id, decision, label, is_fraud: policy.event.is_fraud(label), money }
+    }
+
+    fn whom(&self) -> String {
+        self.decision.event[self.policy.home()].to_string()
+    }
+}
+
+/// The first few of some events, by when they were decided and in whatever order they are added.
+#[derive(Default)]
+struct Examples(BTreeMap<(i64, DecisionId), Json>);
+
+impl Examples {
+    fn add(&mut self, sample: &Sample<'_>) {
+        let Sample { policy, id, decision, label, .. } = *sample;
+        let place = (decision.decided_us, *id);
+        if self.0.len() == EXAMPLES_MAX {
+            let Some(last) = self.0.last_entry().filter(|last| *last.key() > place) else { return };
+            last.remove();
+        }
+        let own_id = policy.event.id.and_then(|id| text_of(&decision.event[id]));
+        let id = own_id.map_or_else(|| hex(id), String::from);
+        let at = iso(decision.at_us);
+        self.0.insert(place, json!({ "id": id, "about": sample.whom(), "at": at, "label": label }));
+    }
+
+    fn to_json(&self) -> Json {
+        self.0.values().cloned().collect()
+    }
+}
+
+/// Some events, and their money.
+#[derive(Clone, Copy, Default)]
+struct Total {
+    events: u64,
+    money: i128,
+}
+
+impl Total {
+    fn add(&mut self, sample: &Sample<'_>) {
+        self.events += 1;
+        self.money = self.money.saturating_add(sample.money.0);
+    }
+
+    fn money(self) -> Json {
+        Decimal::from_unscaled(self.money).map_or(Json::Null, |money| json_of(&Value::Decimal(money)))
+    }
+}
+
+/// Some events, and the frauds among them.
+#[derive(Clone, Copy, Default)]
+struct FraudTotals {
+    all: Total,
+    frauds: Total,
+}
+
+impl FraudTotals {
+    fn add(&mut self, sample: &Sample<'_>) {
+        self.all.add(sample);
+        if sample.is_fraud {
+            self.frauds.add(sample);
+        }
+    }
+
+    fn to_json(self, of: FraudTotals) -> Json {
+        let share =
+            |whole: u64| (whole > 0).then(|| (self.frauds.events as f64 / whole as f64 * 1e4).round() / 1e4);
+        json!({
+            "hits": self.all.events,
+            "money": self.all.money(),
+            "frauds": self.frauds.events,
+            "fraud_money": self.frauds.money(),
+            "frauds_missed": of.frauds.events - self.frauds.events,
+            "precision": share(self.all.events),
+            "recall": share(of.frauds.events),
+        })
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct RuleMetrics {
+    hits: FraudTotals,
+    /// Hits in events that were not accepted.
+    pub(super) declines: u64,
+    /// Frauds that no other rule spoke against.
+    alone: u64,
+    pub(super) last_fraud_us: Option<i64>,
+}
+
+/// How good one version of a policy was.
+#[derive(Default)]
+pub(super) struct Scorecard {
+    all: FraudTotals,
+    declined: FraudTotals,
+    reviews: u64,
+    /// Those that had events.
+    days: FxHashSet<i64>,
+    /// The times of the first event and of the last.
+    pub(super) times_us: Option<(i64, i64)>,
+    pub(super) rules: FxHashMap<String, RuleMetrics>,
+    missed: Examples,
+}
+
+impl Scorecard {
+    pub(super) fn add(&mut self, sample: &Sample<'_>, outcome: Outcome, rules: &[Cow<'_, str>]) {
+        // One event from a wrong clock must not stretch the period.
+        let at_us = sample.decision.at_us.min(sample.decision.decided_us);
+        let day = at_us.div_euclid(MICROS_PER_DAY);
+        if self.times_us.is_none_or(|(_, last_us)| last_us.div_euclid(MICROS_PER_DAY) != day) {
+            self.days.insert(day);
+        }
+        let (first_us, last_us) = self.times_us.unwrap_or((at_us, at_us));
+        self.times_us = Some((first_us.min(at_us), last_us.max(at_us)));
+        self.all.add(sample);
+        self.reviews += u64::from(outcome == Outcome::Review);
+        if outcome != Outcome::Accept {
+            self.declined.add(sample);
+        } else if sample.is_fraud {
+            self.missed.add(sample);
+        }
+        let is_against = |name: &&Cow<'_, str>| {
+            let known = sample.policy.logic.rules.iter().find(|rule| rule.name == **name);
+            known.is_none_or(|rule| sample.policy.logic.is_against(rule))
+        };
+        let catchers: Vec<_> = rules.iter().filter(|name| sample.is_fraud && is_against(name)).collect();
+        for name in rules {
+            let rule = self.rules.entry(name.to_string()).or_default();
+            rule.hits.add(sample);
+            rule.declines += u64::from(outcome != Outcome::Accept);
+            if sample.is_fraud {
+                rule.alone += u64::from(catchers == [name]);
+                rule.last_fraud_us = rule.last_fraud_us.max(Some(at_us));
+            }
+        }
+    }
+
+    pub(super) fn decisions(&self) -> u64 {
+        self.all.all.events
+    }
+
+    pub(super) fn frauds(&self) -> u64 {
+        self.all.frauds.events
+    }
+
+    pub(super) fn rule(&self, name: &str) -> RuleMetrics {
+        self.rules.get(name).copied().unwrap_or_default()
+    }
+
+    /// Has a policy's rules shown even if they have never hit.
+    pub(super) fn include(&mut self, policy: &Policy) {
+        for rule in &policy.logic.rules {
+            self.rules.entry(rule.name.clone()).or_default();
+        }
+    }
+
+    pub(super) fn to_json(&self) -> Json {
+        let rules = self.rules.iter().collect::<BTreeMap<_, _>>().into_iter().map(|(name, rule)| {
+            let mut shown = rule.hits.to_json(self.all);
+            shown["rule"] = json!(name);
+            shown["frauds_alone"] = json!(rule.alone);
+            shown
+        });
+        let (first_us, last_us) = self.times_us.unzip();
+        let span_us = self.times_us.map_or(0, |(first_us, last_us)| last_us.saturating_sub(first_us));
+        // Less than a day says little of a whole one, so it is not scaled up.
+        let days = (span_us as f64 / MICROS_PER_DAY as f64).min(self.days.len() as f64).max(1.0);
+        json!({
+            "from": first_us.map(iso),
+            "to": last_us.map(iso),
+            "decisions": self.decisions(),
+            "frauds": self.frauds(),
+            "fraud_money": self.all.frauds.money(),
+            "declined": self.declined.to_json(self.all),
+            "reviews_a_day": (self.reviews as f64 / days * 10.0).round() / 10.0,
+            "rules": rules.collect::<Json>(),
+            "missed": self.missed.to_json(),
+        })
+    }
+}
+
+/// The events that got one action and would have got another.
+#[derive(Default)]
+struct Change {
+    total: Total,
+    by_label: BTreeMap<Option<String>, Total>,
+    entities: FxHashSet<String>,
+    examples: Examples,
+}
+
+/// What was decided, beside what other rules say of the same events.
+#[derive(Default)]
+pub(super) struct Comparison {
+    pub(super) before: Scorecard,
+    pub(super) after: Scorecard,
+    changes: BTreeMap<(String, String), Change>,
+}
+
+impl Comparison {
+    pub(super) fn add(
+        &mut self,
+        sample: &Sample<'_>,
+        outcome: Outcome,
+        action: &str,
+        rules: &[Cow<'_, str>],
+    ) {
+        let was = &sample.decision.judgement;
+        self.before.add(sample, was.outcome, &was.rules);
+        self.after.add(sample, outcome, rules);
+        if was.action != action {
+            let change = self.changes.entry((was.action.to_string(), action.to_string())).or_default();
+            change.total.add(sample);
+            change.by_label.entry(sample.label.map(str::to_string)).or_default().add(sample);
+            change.entities.insert(sample.whom());
+            change.examples.add(sample);
+        }
+    }
+
+    pub(super) fn to_json(&self) -> Json {
+        let changes = self.changes.iter().map(|((from, to), change)| {
+            let labels = change.by_label.iter().map(
+                |(label, total)| json!({ "label": label, "decisions": total.events, "money": total.money() }),
+            );
+            json!({
+                "from": from,
+                "to": to,
+                "decisions": change.total.events,
+                "money": change.total.money(),
+                "entities": change.entities.len(),
+                "labels": labels.collect::<Json>(),
+                "examples": change.examples.to_json(),
+            })
+        });
+        json!({ "before": self.before.to_json(), "after": self.after.to_json(), "changes": changes.collect::<Json>() })
+    }
+}

@@ -1,0 +1,169 @@
+//! What each rule of each version has caught and missed, what the rules in the shadow would have done, and
+//! how the reviewers are doing. Nothing is judged again: it is a count of kept decisions and of labels.
+
+use super::{
+    HistorySnapshot, Labels, Period, Progress, deciding,
+    metrics::{Comparison, Sample, Scorecard},
+};
+use crate::{
+    Policies, Policy,
+    casework::reviews,
+    model::{DecisionId, Ruleset, iso},
+    runtime::{stored_decision::StoredDecision, system_tables::id_of},
+};
+use rustc_hash::FxHashMap;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{TollgateDecisionsRef, TollgateReviews, TollgateReviewsRef},
+};
+use tollgate_schema::timestamp::MICROS_PER_DAY;
+
+/// A rule earns nothing that has hit no fraud in so long before the last event.
+const IDLE_US: i64 = 90 * MICROS_PER_DAY;
+
+/// The report on a pack, as docs/RULES_AT_NOON.md describes it.
+pub fn run(
+    past: &HistorySnapshot<'_>,
+    policies: &Policies,
+    pack: &str,
+    period: &Period,
+    progress: &mut dyn Progress,
+) -> Result<Json, Abort> {
+    let mut reports = Vec::new();
+    for policy in deciding(policies, pack)? {
+        reports.push((policy, Report { labels: past.labels(policy, progress)?, ..Report::default() }));
+    }
+    past.visit_decisions(progress, |row| {
+        let row = TollgateDecisionsRef::from(row);
+        let decision = StoredDecision::read(row.decision())?;
+        let of_policy =
+            reports.iter_mut().find(|(policy, _)| policy.id.name == decision.policy && pack == decision.pack);
+        if let Some((policy, report)) = of_policy.filter(|_| period.contains(&decision.at_us)) {
+            report.add(policy, &id_of(row.id()), decision);
+        }
+        Ok(())
+    })?;
+    let shown = reports.into_iter().map(|(policy, report)| report.into_json(past, policy));
+    Ok(json!({ "pack": pack, "policies": shown.collect::<Json>() }))
+}
+
+#[derive(Default)]
+struct Report {
+    labels: Labels,
+    all: Scorecard,
+    versions: FxHashMap<Ruleset, Scorecard>,
+    shadows: FxHashMap<Ruleset, Comparison>,
+}
+
+impl Report {
+    fn add(&mut self, policy: &Policy, id: &DecisionId, mut decision: StoredDecision<'_>) {
+        decision.fit(&policy.event);
+        let sample = Sample::new(policy, id, &decision, &self.labels);
+        for scorecard in [&mut self.all, self.versions.entry(decision.ruleset).or_default()] {
+            scorecard.add(&sample, decision.judgement.outcome, &decision.judgement.rules);
+        }
+        if let Some(shadow) = &decision.circumstances.shadow {
+            self.shadows.entry(shadow.ruleset).or_default().add(
+                &sample,
+                shadow.outcome,
+                &shadow.action,
+                &shadow.rules,
+            );
+        }
+    }
+
+    /// Those of the rules that were in force for no fraud: nobody can tell what they earn.
+    fn untried_rules<'r>(
+        &self,
+        past: &HistorySnapshot<'_>,
+        policy: &Policy,
+        mut names: Vec<&'r str>,
+    ) -> Vec<&'r str> {
+        let mut rulesets = self.versions.iter().filter(|(_, version)| version.frauds() > 0);
+        while !names.is_empty()
+            && let Some((ruleset, _)) = rulesets.next()
+        {
+            // A version that no longer compiles is taken to have had today's rules.
+            let former = past.policies(&policy.id.pack, *ruleset).unwrap_or_default();
+            let former = former.iter().find(|former| former.id.name == policy.id.name).unwrap_or(policy);
+            names.retain(|name| former.logic.rules.iter().all(|rule| rule.name != *name));
+        }
+        names
+    }
+
+    fn into_json(mut self, past: &HistorySnapshot<'_>, policy: &Policy) -> Json {
+        self.all.include(policy);
+        self.versions.entry(policy.id.ruleset).and_modify(|in_force| in_force.include(policy));
+        let since_us = self.all.times_us.map(|(_, last_us)| last_us.saturating_sub(IDLE_US));
+        let declining = policy
+            .logic
+            .rules
+            .iter()
+            .filter(|rule| policy.logic.may_mute(rule) && policy.logic.is_against(rule));
+        let mut idle: Vec<_> = declining.map(|rule| rule.name.as_str()).collect();
+        idle.retain(|rule| self.all.rule(rule).last_fraud_us < since_us);
+        let untried = self.untried_rules(past, policy, idle.clone());
+        idle.retain(|rule| !untried.contains(rule));
+        json!({
+            "policy": policy.id.name,
+            "all": self.all.to_json(),
+            "versions": in_order(self.versions.iter().map(|(ruleset, one)| (one.times_us, *ruleset, one.to_json()))),
+            "shadows": in_order(self.shadows.iter().map(|(ruleset, one)| (one.before.times_us, *ruleset, one.to_json()))),
+            "idle_rules": idle,
+            "later_rules": policy.later_rules(),
+            "review_capacity": policy.outputs.reviews_a_day,
+            "reviews": policy.outputs.reviews_a_day.map(|_| queue(past, policy, &self.labels)),
+        })
+    }
+}
+
+fn in_order(versions: impl Iterator<Item = (Option<(i64, i64)>, Ruleset, Json)>) -> Json {
+    let mut versions: Vec<_> = versions.collect();
+    versions.sort_by_key(|(times_us, ..)| *times_us);
+    let named = versions.into_iter().map(|(_, ruleset, mut shown)| {
+        shown["ruleset"] = ruleset.to_string().into();
+        shown
+    });
+    named.collect()
+}
+
+#[derive(Default)]
+struct Reviewer {
+    closed: u64,
+    frauds: u64,
+    /// Verdicts that a later label has contradicted.
+    overturned: u64,
+    /// From claim to verdict.
+    took_us: Vec<i64>,
+}
+
+fn queue(past: &HistorySnapshot<'_>, policy: &Policy, labels: &Labels) -> Json {
+    let (mut states, mut oldest_us) = ([0_u64; reviews::STATES.len()], i64::MAX);
+    let mut reviewers: BTreeMap<&str, Reviewer> = BTreeMap::new();
+    let reviews = past.own_rows(TollgateReviews::ID).map(TollgateReviewsRef::from);
+    for review in reviews.filter(|review| review.policy() == policy.id.full_name) {
+        states[review.state() as usize] += 1;
+        let Some((name, closed_us)) = review.reviewer().zip(review.closed_at()) else {
+            oldest_us = oldest_us.min(review.at());
+            continue;
+        };
+        let (reviewer, is_fraud) =
+            (reviewers.entry(name).or_default(), policy.event.is_fraud(review.verdict()));
+        reviewer.closed += 1;
+        reviewer.frauds += u64::from(is_fraud);
+        let agreements = labels.all(review.id()).map(|label| policy.event.is_fraud(Some(label)) == is_fraud);
+        reviewer.overturned += u64::from(agreements.max() == Some(false));
+        reviewer.took_us.extend(review.claimed_at().map(|claimed_us| closed_us - claimed_us));
+    }
+    let reviewers = reviewers.into_iter().map(|(name, Reviewer { closed, frauds, overturned, mut took_us })| {
+        took_us.sort_unstable();
+        let upper = took_us.get(took_us.len() / 2);
+        let median = upper.map(|upper| upper.midpoint(took_us[(took_us.len() - 1) / 2]) / 1_000_000);
+        json!({ "reviewer": name, "closed": closed, "frauds": frauds, "overturned": overturned, "median_seconds": median })
+    });
+    let [open, claimed, closed] = states;
+    let waiting_since = (open + claimed > 0).then(|| iso(oldest_us));
+    json!({ "open": open, "claimed": claimed, "closed": closed, "waiting_since": waiting_since, "reviewers": reviewers.collect::<Json>() })
+}

@@ -1,0 +1,259 @@
+//! The queue of decisions that a person has to look at. A review is open, claimed by one reviewer, or closed
+//! with a verdict, which becomes the event's label unless it has one.
+
+use super::explanation;
+use crate::{
+    model::{DecisionId, Policies, Policy, PolicyName, ReviewState, clip, hex, iso, parse_id},
+    runtime::{
+        labels,
+        system_tables::{IndexKey, Partitions, id_of},
+    },
+};
+use serde_json::{Value as Json, json};
+use std::{collections::BTreeMap, sync::Arc};
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateReviews, TollgateReviewsRef},
+    system_call::system_call,
+    transaction::MultiTx,
+};
+use tollgate_schema::suggest::nearest;
+use tollgate_storage::typed::Access;
+
+/// Reviews of one answer.
+const SHOWN_MAX: usize = 100;
+
+pub(crate) const STATES: [&str; 3] = ["open", "claimed", "closed"];
+
+system_call! {
+    /// The oldest reviews in a state whose decisions are later than a moment.
+    ReviewsList("@Reviews") -> Json {
+        policy: PolicyName,
+        state: ReviewState,
+        after_us: i64,
+    }
+}
+
+system_call! {
+    /// Claims a review, gives it back or closes it. Answers it, or none if none is open.
+    ReviewWork("@ReviewWork") -> Json {
+        policy: PolicyName,
+        /// Of the event or the decision. `None`: the one that the reviewer has, else the oldest open one.
+        id: Option<String>,
+        state: ReviewState,
+        reviewer: String,
+        verdict: Option<String>,
+        note: Option<String>,
+    }
+}
+
+/// A review, and its partition.
+type ReviewLocation = (DecisionId, usize);
+
+/// What a reviewer has to know of its queue. `None`: it has none.
+pub(crate) fn describe_queue(policy: &Policy) -> Option<Json> {
+    let a_day = policy.outputs.reviews_a_day?;
+    Some(json!({
+        "pack": policy.id.pack,
+        "policy": policy.id.name,
+        "a_day": a_day,
+        "within_s": policy.outputs.review_within_us / 1_000_000,
+        "money": policy.event.money.map(|money| policy.event.names[money].as_str()),
+        "fraud": policy.event.fraud,
+    }))
+}
+
+struct Queue<'a, 's> {
+    policy: &'a Arc<Policy>,
+    partitions: Partitions<'a, 's>,
+}
+
+impl<'a, 's> Queue<'a, 's> {
+    fn new(policies: &'a Policies, tx: &'a mut MultiTx<'s>, name: &PolicyName) -> Result<Self, Abort> {
+        let policy = policies.find(name)?;
+        if policy.outputs.reviews_a_day.is_none() {
+            return Err(Abort::user(format!("{} has no queue: give it a [review]", policy.id.full_name)));
+        }
+        Ok(Queue { policy, partitions: Partitions::all(tx, &policy.sources) })
+    }
+
+    fn oldest(
+        &self,
+        state: ReviewState,
+        after_us: i64,
+        reviewer: Option<&str>,
+        count: usize,
+    ) -> Vec<ReviewLocation> {
+        let (table, mut found) = (self.policy.sources.own_tables.number(TollgateReviews::ID), Vec::new());
+        for (partition, store) in self.partitions.stores().into_iter().enumerate() {
+            let rows =
+                IndexKey::of(&self.policy.id.full_name).state(state as i8).rows(store, table, 0, after_us);
+            let rows = rows
+                .map(TollgateReviewsRef::from)
+                .filter(|row| reviewer.is_none() || row.reviewer() == reviewer);
+            found.extend(rows.take(count).map(|row| (row.at(), (id_of(row.id()), partition))));
+        }
+        found.sort_unstable();
+        // The next page begins after the last one's time, which several partitions may have.
+        let last_us = found.get(count - 1).map_or(i64::MAX, |(at_us, _)| *at_us);
+        found.into_iter().take_while(|(at_us, _)| *at_us <= last_us).map(|(_, place)| place).collect()
+    }
+
+    /// Events of several customers may have one id. The reviewer means the one that he has claimed. Else a
+    /// release is about one that is claimed, and a verdict about one that he has closed: sent twice, it must
+    /// not label another customer's event.
+    fn find(&mut self, text: &str, call: &ReviewWork) -> Result<ReviewLocation, Abort> {
+        let mut found = Vec::new();
+        for id in parse_id(text).into_iter().chain([self.policy.event.decision_id_of_text(text)]) {
+            for partition in 0..self.partitions.count() {
+                let tx = self.partitions.at(partition);
+                let read = tx.read();
+                let row =
+                    read.tollgate_reviews().get(&id).filter(|row| row.policy() == self.policy.id.full_name);
+                found.extend(row.map(|row| {
+                    let is_in = |state: ReviewState| row.state() == state as i8;
+                    let is_his = row.reviewer() == Some(&call.reviewer);
+                    let is_meant = match call.state {
+                        ReviewState::Open => is_in(ReviewState::Claimed),
+                        ReviewState::Claimed => false,
+                        ReviewState::Closed => is_his,
+                    };
+                    let is_held = is_his && is_in(ReviewState::Claimed);
+                    ((!is_held, !is_meant, row.state(), row.at()), (id, partition))
+                }));
+            }
+        }
+        let best = found.into_iter().min().map(|(_, place)| place);
+        best.ok_or_else(|| Abort::user(format!("{} has no review of {text}", self.policy.id.full_name)))
+    }
+
+    fn show(&mut self, places: &[ReviewLocation]) -> Result<Json, Abort> {
+        let mut shown = Vec::new();
+        for (id, partition) in places {
+            let tx = self.partitions.at(*partition);
+            let (read, decision) = (tx.read(), self.policy.sources.own_tables.decision(tx.store(), id)?);
+            let row = read.tollgate_reviews().get(id).expect("it was just found");
+            let event = &self.policy.event;
+            let money = decision.as_ref().zip(event.money);
+            let money =
+                money.map(|(decision, money)| explanation::json_of(&decision.event_for(event)[money]));
+            shown.push(json!({
+                "id": hex(id),
+                "at": iso(row.at()),
+                "due": iso(row.at() + self.policy.outputs.review_within_us),
+                "money": money,
+                "state": STATES.get(row.state() as usize),
+                "reviewer": row.reviewer(),
+                "verdict": row.verdict(),
+                "note": row.note(),
+                "decision": decision.map(|decision| explanation::summary(id, &decision, Some(self.policy))),
+            }));
+        }
+        Ok(json!({ "reviews": shown }))
+    }
+
+    fn change(&mut self, (id, partition): ReviewLocation, call: &ReviewWork) -> Result<(), Abort> {
+        let (now_us, tx) = (self.partitions.now_us, &mut self.partitions.at(partition));
+        let read = tx.read();
+        let row = read.tollgate_reviews().get(&id).expect("it was just found");
+        match row.reviewer() {
+            Some(other) if row.state() == ReviewState::Closed as i8 => {
+                return Err(Abort::user(format!(
+                    "{other} has closed this review as {}",
+                    row.verdict().unwrap_or_default()
+                )));
+            }
+            // Anybody may give a review back: its reviewer may have gone home.
+            Some(other) if other != call.reviewer && call.state != ReviewState::Open => {
+                return Err(Abort::user(format!("{other} has claimed this review: release it first")));
+            }
+            _ => {}
+        }
+        let claimed_at = match call.state {
+            ReviewState::Open => None,
+            ReviewState::Claimed => row.claimed_at().or(Some(now_us)),
+            ReviewState::Closed => row.claimed_at(),
+        };
+        tx.tollgate_reviews().update(&id, |review| {
+            review.set_state(call.state as i8);
+            review.set_reviewer((call.state != ReviewState::Open).then_some(&call.reviewer));
+            review.set_claimed_at(claimed_at);
+            review.set_closed_at((call.state == ReviewState::Closed).then_some(now_us));
+            review.set_verdict(call.verdict.as_deref());
+            review.set_note(call.note.as_deref().map(clip));
+        })?;
+        // A chargeback that has come meanwhile knows better than a reviewer.
+        if let (Some(verdict), Ok(column)) = (&call.verdict, labels::label_column(self.policy, None))
+            && labels::label_of(
+                &self.policy.event,
+                &self.policy.sources,
+                self.partitions.store(partition),
+                &id,
+                column,
+            )?
+            .is_none()
+        {
+            labels::label_in(self.policy, &mut self.partitions, partition, &id, column, Some(verdict))?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewsList) -> Result<Json, Abort> {
+    let mut queue = Queue::new(policies, tx, &call.policy)?;
+    queue.show(&queue.oldest(call.state, call.after_us, None, SHOWN_MAX))
+}
+
+pub(crate) fn work(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork) -> Result<Json, Abort> {
+    let mut queue = Queue::new(policies, tx, &call.policy)?;
+    if call.verdict.is_some() != (call.state == ReviewState::Closed) {
+        return Err(Abort::user("a review gets a verdict when it is closed, and only then"));
+    }
+    // A closed review stays so, and a mistyped "fraud" would count as honest. Codes and words such
+    // as "nochargeback" are near to labels of fraud on purpose.
+    if let Some(verdict) =
+        call.verdict.as_deref().filter(|verdict| !queue.policy.event.is_fraud(Some(verdict)))
+        && verdict.chars().all(char::is_alphabetic)
+        && let Some(meant) = nearest(verdict, queue.policy.event.fraud.iter().map(String::as_str))
+        && verdict.len() <= meant.len() + 1
+    {
+        return Err(Abort::user(format!(
+            "the verdict {verdict} would count as honest; did you mean {meant}?"
+        )));
+    }
+    let place = match &call.id {
+        Some(id) => Some(queue.find(id, &call)?),
+        None if call.state != ReviewState::Claimed => return Err(Abort::user("say which review, by its id")),
+        None => {
+            let own = queue.oldest(ReviewState::Claimed, 0, Some(&call.reviewer), 1).pop();
+            own.or_else(|| queue.oldest(ReviewState::Open, 0, None, 1).pop())
+        }
+    };
+    place.into_iter().try_for_each(|place| queue.change(place, &call))?;
+    queue.show(place.as_slice())
+}
+
+/// The review queues, ledgers and lists that there are, for people who work with them and may not read
+/// the rules.
+pub fn casework_summary(policies: &Policies) -> Json {
+    let queues: Vec<Json> = policies.iter().filter_map(|policy| describe_queue(policy)).collect();
+    // Several policies of a pack may use one ledger.
+    let mut declared: BTreeMap<&str, Json> = BTreeMap::new();
+    let mut asked: Vec<Json> = Vec::new();
+    for policy in policies.iter() {
+        for ledger in policy.sources.entities.iter().flat_map(|entity| &entity.ledgers) {
+            declared.insert(&ledger.full_name, ledger.describe(&policy.id.pack));
+        }
+        asked.extend(policy.sources.lists.iter().map(|list| {
+            json!({
+                "list": list.name,
+                "of": list.of,
+                "match": list.matching,
+                "pack": policy.id.pack,
+                "policy": policy.id.name,
+            })
+        }));
+    }
+    let declared: Vec<Json> = declared.into_values().collect();
+    json!({ "queues": queues, "ledgers": declared, "lists": asked })
+}

@@ -1,0 +1,229 @@
+//! What rules write when they hit, and the ledgers and lists that they write to.
+
+use super::{NAME_RULE, PolicyCompiler, event::EventColumns, is_name, length_us};
+use crate::{
+    compile::definition::{LedgerDefinition, Members, PolicyDefinition},
+    model::{EntityPath, Ledger, LedgerKind, Rule, SideEffect, SystemTables},
+    runtime::ledgers::POINTS_MAX,
+};
+use rustc_hash::FxHashMap;
+use tollgate_procedures::{builtin::tables::TollgateLedgers, json};
+use tollgate_schema::{catalog::PackDef, suggest::did_you_mean, value::convert};
+use toml::Spanned;
+
+/// What a holder can have unless the ledger says.
+const MOST: i64 = 100;
+
+/// Something that was compiled or why it was not, behind the byte of the file at which it stands.
+type Located<T> = (usize, Result<T, String>);
+
+/// The ledgers that a policy declares.
+pub(super) fn ledgers_of(
+    policy: &PolicyDefinition,
+    pack: &PackDef,
+    tables: &SystemTables,
+) -> Vec<Located<Ledger>> {
+    let ledger = |kind, name: &String, definition: &LedgerDefinition| {
+        let LedgerDefinition { of, lasts, decays, most, most_a_day, counterpart } = definition;
+        let entities = || policy.entities.0.iter().map(|(name, _)| name.as_str());
+        if !is_name(name) {
+            return Err(format!("'{name}' is no name: {NAME_RULE}"));
+        } else if !entities().any(|entity| entity == of) {
+            return Err(format!("{of} is none of the policy's [entities]{}", did_you_mean(of, entities())));
+        } else if most.iter().chain(most_a_day).any(|most| !(1..=POINTS_MAX).contains(most)) {
+            return Err(format!("`most` and `most_a_day` are from 1 to {POINTS_MAX}"));
+        } else if kind == LedgerKind::Tag && (*decays || most.or(*most_a_day).is_some()) {
+            return Err("a tag has no points: only `of` and `lasts`".to_string());
+        } else if kind != LedgerKind::Reward && counterpart.is_some() {
+            return Err("only a reward has a counterpart".to_string());
+        }
+        Ok(Ledger {
+            table: tables.number(TollgateLedgers::ID),
+            name: name.clone(),
+            full_name: format!("{}.{name}", pack.name),
+            entity: of.clone(),
+            kind,
+            lasts_us: length_us(lasts)?,
+            decays: *decays,
+            most: most.unwrap_or(MOST),
+            most_a_day: *most_a_day,
+            counterpart: counterpart.clone(),
+        })
+    };
+    let kinds = [
+        (LedgerKind::Penalty, &policy.penalties),
+        (LedgerKind::Reward, &policy.rewards),
+        (LedgerKind::Tag, &policy.tags),
+    ];
+    let all =
+        kinds.into_iter().flat_map(|(kind, ledgers)| ledgers.0.iter().map(move |ledger| (kind, ledger)));
+    all.map(|(kind, (name, definition))| (definition.span().start, ledger(kind, name, definition.get_ref())))
+        .collect()
+}
+
+impl PolicyCompiler<'_> {
+    pub(super) fn check_ledgers(&mut self) {
+        let around = self.surroundings;
+        for (at, ledger) in ledgers_of(self.definition, around.pack, &around.own_tables) {
+            let count =
+                |name| around.ledgers.iter().filter(|known| known.name.eq_ignore_ascii_case(name)).count();
+            match &ledger {
+                Err(message) => self.findings.error(at, message),
+                Ok(Ledger { name, .. }) if count(name) > 1 => {
+                    self.findings.error(
+                        at,
+                        format!("{name} is declared twice: once is enough for all policies of the pack"),
+                    );
+                }
+                Ok(_) => {}
+            }
+        }
+    }
+
+    pub(super) fn check_lists(&mut self) {
+        for (_, list) in &self.definition.lists.0 {
+            let (at, list) = (list.span().start, &list.get_ref().0);
+            self.accept(list.first.iter().map(|entry| (at, list.matching.entry(entry))).collect());
+        }
+    }
+
+    /// Gives the rules their consequences, and returns those of `[otherwise]`.
+    pub(super) fn consequences(
+        &mut self,
+        event: &EventColumns,
+        entities: &[EntityPath],
+        rules: &mut [Rule],
+    ) -> Vec<SideEffect> {
+        let definitions: FxHashMap<_, _> = self.own_rules().map(|rule| (rule.name.get_ref(), rule)).collect();
+        for rule in rules {
+            let Some(definition) = definitions.get(&rule.name) else { continue };
+            let mut all = self.sets(event, entities, &definition.set);
+            for (name, points) in &definition.give.0 {
+                all.push((points.span().start, self.give(event, entities, name, Some(*points.get_ref()))));
+            }
+            for name in &definition.tag {
+                all.push((name.span().start, self.give(event, entities, name.get_ref(), None)));
+            }
+            for (name, lasts) in &definition.list.0 {
+                all.push((lasts.span().start, self.list(event, name, lasts.get_ref())));
+            }
+            rule.consequences = self.accept(all);
+        }
+        let otherwise = self.definition.otherwise.as_ref().filter(|_| self.delay_us.is_none());
+        let sets = otherwise.map_or_else(Vec::new, |otherwise| self.sets(event, entities, &otherwise.set));
+        self.accept(sets)
+    }
+
+    /// Tells the errors, and returns the rest.
+    fn accept<T>(&mut self, all: Vec<Located<T>>) -> Vec<T> {
+        all.into_iter()
+            .filter_map(|(at, one)| one.map_err(|message| self.findings.error(at, message)).ok())
+            .collect()
+    }
+
+    /// `points`: `None` for a tag.
+    fn give(
+        &self,
+        event: &EventColumns,
+        entities: &[EntityPath],
+        name: &str,
+        points: Option<i64>,
+    ) -> Result<SideEffect, String> {
+        let found = entities.iter().enumerate().find_map(|(entity, path)| {
+            Some((entity, path.ledgers.iter().position(|ledger| ledger.name == name)?))
+        });
+        let Some((entity, ledger)) = found else {
+            let names = entities.iter().flat_map(|path| &path.ledgers).map(|ledger| ledger.name.as_str());
+            let hint = did_you_mean(name, names);
+            return Err(format!(
+                "{name} is none of the [penalties], [rewards] or [tags] of these entities{hint}"
+            ));
+        };
+        let declared = &entities[entity].ledgers[ledger];
+        let points = match (declared.kind, points) {
+            (LedgerKind::Tag, None) => 1,
+            (LedgerKind::Tag, Some(_)) => return Err(format!("{name} has no points: tag = [\"{name}\"]")),
+            (_, Some(points @ 1..=POINTS_MAX)) => points,
+            _ => return Err(format!("{name} takes from 1 to {POINTS_MAX} points: give = {{ {name} = 1 }}")),
+        };
+        let counterpart = match &declared.counterpart {
+            _ if declared.kind != LedgerKind::Reward || self.definition.event.is_none() => None,
+            Some(other) => {
+                Some(event.value(other).ok_or(format!("the counterpart {other} is no value of the event"))?)
+            }
+            None => {
+                return Err(format!(
+                    "who pays himself would earn {name}: say in its `counterpart` which value names the other side"
+                ));
+            }
+        };
+        Ok(SideEffect::Give { entity, ledger, points, counterpart, kind: declared.kind })
+    }
+
+    fn list(&self, event: &EventColumns, name: &str, lasts: &str) -> Result<SideEffect, String> {
+        let lists = &self.definition.lists.0;
+        let list = lists.iter().position(|(known, _)| known == name).ok_or_else(|| {
+            format!(
+                "there is no list {name}{}",
+                did_you_mean(name, lists.iter().map(|(known, _)| known.as_str()))
+            )
+        })?;
+        let of = &lists[list].1.get_ref().0.of;
+        let value =
+            event.value(of).ok_or(format!("{name} is a list of {of}, which is no value of the event"))?;
+        Ok(SideEffect::List { list, value, lasts_us: length_us(lasts)? })
+    }
+
+    fn sets(
+        &mut self,
+        event: &EventColumns,
+        entities: &[EntityPath],
+        set: &Members<Spanned<toml::Value>>,
+    ) -> Vec<Located<SideEffect>> {
+        let names_a_value = |text: &&str| event.value(text.trim_matches(['{', '}'])).is_some();
+        for (name, value) in &set.0 {
+            if let Some(text) = value.get_ref().as_str().filter(names_a_value) {
+                let message = format!("{name} gets the very text {text:?}: `set` takes constants only");
+                self.findings.warning(value.span().start, message);
+            }
+        }
+        set.0
+            .iter()
+            .map(|(name, value)| (value.span().start, self.set(entities, name, value.get_ref())))
+            .collect()
+    }
+
+    fn set(&self, entities: &[EntityPath], name: &str, value: &toml::Value) -> Result<SideEffect, String> {
+        let found = name.split_once('.').and_then(|(entity, column)| {
+            let entity = entities.iter().position(|path| path.name == entity)?;
+            let table = self.surroundings.catalog.table(entities[entity].row?);
+            Some((entity, table, table.column(column).filter(|column| !table.columns[*column].hidden)?))
+        });
+        let (entity, table, column) = found.ok_or(format!(
+            "{name} is no column of an entity's `row`, such as \"account.risk_level\", in quotes"
+        ))?;
+        let key = table.primary_key.as_ref().expect("an entity's row has a key").columns[0];
+        let is_unique = !table.uniques.is_empty()
+            || table.has_unique_expressions()
+            || table.indexes.iter().any(|index| index.unique);
+        if column == key || table.partition_column != Some(key) || is_unique {
+            return Err(format!(
+                "{name} can't be set: it is the key, or {} is not partitioned by that or has another unique one",
+                table.name
+            ));
+        }
+        let mut others = table.columns.iter().enumerate().filter(|(other, _)| ![key, column].contains(other));
+        if let Some((_, needed)) = others.find(|(_, other)| !other.nullable && !other.has_default()) {
+            return Err(format!(
+                "{}.{} needs a DEFAULT, for the rows that this makes",
+                table.name, needed.name
+            ));
+        }
+        let (text, column_type) =
+            (serde_json::to_string(value).unwrap_or_default(), table.columns[column].column_type);
+        let value = json::value_of(&text, column_type)
+            .and_then(|value| convert(&value, column_type).map_err(|error| error.to_string()));
+        let value = value.map_err(|reason| format!("{name}: {reason} (`set` takes constants only)"))?;
+        Ok(SideEffect::Set { entity, column, name: name.to_string(), value })
+    }
+}

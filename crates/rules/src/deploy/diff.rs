@@ -1,0 +1,198 @@
+//! What one version of a pack says otherwise than another: by rule and key, whatever the layout and the
+//! comments.
+
+use crate::{TEST_SUFFIX, compile::definition::Members, hex, is_attachment};
+use rustc_hash::FxHashSet;
+use serde::{Deserialize, Serialize, de::IgnoredAny};
+use sha2::{Digest, Sha256};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::Hash,
+};
+use tollgate_cel::models::is_model;
+use tollgate_schema::catalog::PackDef;
+
+/// Something that was added, taken out or changed.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Difference {
+    pub file: String,
+    /// `rule.large.when`; empty for lines of other files than policies.
+    pub key: String,
+    pub before: Option<String>,
+    pub after: Option<String>,
+}
+
+pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
+    let names: BTreeSet<&String> = before.files.iter().chain(&after.files).map(|(name, _)| name).collect();
+    let mut found = Vec::new();
+    for file in names.into_iter().filter(|name| !name.ends_with(TEST_SUFFIX) && !is_attachment(name)) {
+        let texts = [before, after].map(|pack| pack.text(file).unwrap_or_default());
+        let [mut before, mut after] = match texts.map(toml::from_str::<toml::Table>) {
+            [Ok(before), Ok(after)] if file.ends_with(".toml") => [before, after].map(|table| {
+                let mut keys = BTreeMap::new();
+                table.iter().for_each(|(key, value)| flatten(key, value, &mut keys));
+                keys
+            }),
+            _ if is_model(file) => {
+                texts.map(|text| summary(text).map(|it| (String::new(), it)).into_iter().collect())
+            }
+            _ => lines(texts, file.ends_with(".csv"))
+                .map(|lines| lines.map(|lines| (String::new(), lines)).into_iter().collect()),
+        };
+        for key in before.keys().chain(after.keys()).cloned().collect::<BTreeSet<_>>() {
+            let (before, after) = (before.remove(&key), after.remove(&key));
+            if before != after {
+                found.push(Difference { file: file.clone(), key, before, after });
+            }
+        }
+        found.extend(other_orders(file, texts));
+    }
+    found
+}
+
+/// Returns the differences from `active` to `candidate` that overwrite a change made since `base`.
+pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec<Difference> {
+    let remote = between(base, active);
+    let remote: BTreeMap<_, _> = remote.iter().map(|it| ((&*it.file, &*it.key), it)).collect();
+    let share_line = |left: &Option<String>, right: &Option<String>| {
+        let lines: FxHashSet<_> = left.iter().flat_map(|text| text.lines()).collect();
+        right.iter().flat_map(|text| text.lines()).any(|line| lines.contains(line))
+    };
+    let mut lost = between(active, candidate);
+    lost.retain(|local| match remote.get(&(&*local.file, &*local.key)) {
+        None => false,
+        Some(remote) if local.key.is_empty() => {
+            share_line(&remote.after, &local.before) || share_line(&remote.before, &local.after)
+        }
+        // Added and removed rules are reported under their own keys.
+        Some(_) if local.key.ends_with(" order") => {
+            let [before, after] = [&local.before, &local.after]
+                .map(|names| Vec::from_iter(names.iter().flat_map(|names| names.split(", "))));
+            has_moved(&before, &after)
+        }
+        Some(_) => true,
+    });
+    for (file, _) in active
+        .files
+        .iter()
+        .filter(|(file, _)| file.ends_with(".toml") && !file.ends_with(TEST_SUFFIX) && !is_attachment(file))
+    {
+        let [base, active, candidate] = [base, active, candidate].map(|pack| {
+            let lines = pack.text(file).unwrap_or_default().lines().map(str::trim);
+            lines.filter(|line| line.starts_with('#')).collect::<BTreeSet<_>>()
+        });
+        lost.extend(active.difference(&base).filter(|line| !candidate.contains(*line)).map(|line| {
+            Difference {
+                file: file.clone(),
+                key: "comment".into(),
+                before: Some(line.to_string()),
+                after: None,
+            }
+        }));
+    }
+    lost
+}
+
+/// Nobody can read the difference of two models.
+fn summary(text: &str) -> Option<String> {
+    let hash = Sha256::digest(text);
+    let hash = hex(hash.first_chunk().expect("16 of 32 bytes"));
+    (!text.is_empty()).then(|| format!("a model of {} bytes as text, hash {hash}", text.len()))
+}
+
+fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) {
+    match value {
+        toml::Value::Table(table) => {
+            table.iter().for_each(|(name, value)| flatten(&format!("{key}.{name}"), value, keys))
+        }
+        toml::Value::Array(items) if items.iter().any(toml::Value::is_table) => {
+            let mut order = Vec::new();
+            for (position, mut item) in items.iter().cloned().enumerate() {
+                let name = item.as_table_mut().and_then(|table| table.remove("name"));
+                let name = name
+                    .and_then(|name| Some(name.as_str()?.to_string()))
+                    .unwrap_or((position + 1).to_string());
+                flatten(&format!("{key}.{name}"), &item, keys);
+                order.push(name);
+            }
+            // The first rule that hits decides.
+            keys.insert(format!("{key} order"), order.join(", "));
+        }
+        toml::Value::String(text) => drop(keys.insert(key.to_string(), text.clone())),
+        other => drop(keys.insert(key.to_string(), serde_json::to_string(other).unwrap_or_default())),
+    }
+}
+
+/// The keys of a policy whose order counts: it is that of the procedure's parameters, or says which entity
+/// is the first.
+fn other_orders(file: &str, texts: [&str; 2]) -> Vec<Difference> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Door {
+        #[serde(alias = "record")]
+        body: Members<IgnoredAny>,
+    }
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Orders {
+        entities: Members<IgnoredAny>,
+        http: Door,
+        kafka: Door,
+    }
+    let [before, after] = texts.map(|text| {
+        let Orders { entities, http, kafka } = toml::from_str(text).unwrap_or_default();
+        [entities, http.body, kafka.body]
+            .map(|members| Vec::from_iter(members.0.into_iter().map(|(name, _)| name)))
+    });
+    let orders = ["entities", "http.body", "kafka.record"].into_iter().zip(before.iter().zip(&after));
+    let difference = |(key, (before, after)): (&str, (&Vec<String>, &Vec<String>))| Difference {
+        file: file.to_string(),
+        key: format!("{key} order"),
+        before: Some(before.join(", ")),
+        after: Some(after.join(", ")),
+    };
+    orders.filter(|(_, (before, after))| has_moved(before, after)).map(difference).collect()
+}
+
+/// Whether what both have stands in another order.
+fn has_moved<T: Eq + Hash>(before: &[T], after: &[T]) -> bool {
+    let [in_before, in_after] = [before, after].map(FxHashSet::from_iter);
+    before.iter().filter(|it| in_after.contains(it)).ne(after.iter().filter(|it| in_before.contains(it)))
+}
+
+/// Of each text the lines that the other lacks. All of them if only their order differs, or that of a table's
+/// rows does, of which the first may count.
+fn lines([before, after]: [&str; 2], is_table: bool) -> [Option<String>; 2] {
+    let own = [(before, after), (after, before)].map(|(text, other)| {
+        let other: FxHashSet<&str> = other.lines().collect();
+        let own: Vec<&str> = text.lines().filter(|line| !other.contains(line)).collect();
+        (!own.is_empty()).then(|| own.join("\n"))
+    });
+    let has_other_order =
+        is_table && has_moved(&Vec::from_iter(before.lines()), &Vec::from_iter(after.lines()));
+    if own == [None, None] || has_other_order {
+        [before, after].map(|text| Some(text.to_string()))
+    } else {
+        own
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_order_is_told_where_it_counts() {
+        let told = |file: &str, texts: [&str; 2]| {
+            let [before, after] =
+                texts.map(|text| PackDef { name: "p".into(), files: vec![(file.into(), text.into())] });
+            Vec::from_iter(
+                between(&before, &after).into_iter().map(|it| format!("{}: {}", it.key, it.after.unwrap())),
+            )
+        };
+        let [one, other] = ["http.body = { a = 'a', b = 'b' }", "http.body = { b = 'b', a = 'a' }"];
+        assert_eq!(told("p.toml", [one, other]), ["http.body order: b, a"]);
+        assert_eq!(told("t.csv", ["km\n1\n2", "km\n1\n3\n2"]), [": 3"]);
+        assert_eq!(told("t.csv", ["km\n1\n2", "km\n2\n1\n3"]), [": km\n2\n1\n3"]);
+    }
+}

@@ -1,0 +1,8 @@
+//! Checks a pack before deployment, compares versions, and records proposals and deployments.
+
+pub mod change_warnings;
+pub mod conflicts;
+pub mod deployments;
+pub mod diff;
+pub mod lints;
+pub mod path_conflicts;

@@ -1,0 +1,138 @@
+//! Decodes and validates an event from the parameters of a call.
+
+use super::json_event::YEARS_US;
+use crate::model::{DecisionId, EventTable, NEVER_US, Trigger, UNIT_HINT};
+use std::ops::Range;
+use tollgate_procedures::parameter::{ParameterError, value_of};
+use tollgate_schema::{
+    codec::{ParamReader, RawParam},
+    short_copy::append_text,
+    types::Type,
+    value::Value,
+};
+
+/// Valid event timestamps. Far outside this range, adding a duration would overflow.
+const TIMES_US: Range<i64> = YEARS_US.start..NEVER_US;
+
+/// A decoded event.
+pub(crate) struct Event {
+    pub(crate) values: Vec<Value>,
+    pub(crate) at_us: i64,
+    /// The decision ID, if the event has its own ID and can therefore be retried.
+    pub(crate) id: Option<DecisionId>,
+}
+
+/// Takes the next parameter if it is of a common type, comes as its column is declared and is not NULL. A
+/// text gets the memory of the one before it.
+#[inline(always)]
+fn take_as_declared(reader: &mut ParamReader<'_>, column_type: Type, value: &mut Value) -> bool {
+    match (column_type, value) {
+        (Type::BigInt, value) => reader.take_integer().map(|number| *value = Value::BigInt(number)).is_some(),
+        (Type::Timestamp, value) => {
+            reader.take_timestamp().map(|micros| *value = Value::Timestamp(micros)).is_some()
+        }
+        (Type::Varchar { max, .. }, Value::Varchar(known)) => {
+            let mut rest = *reader;
+            // A loader's NULL begins with a backslash.
+            let text = rest.take_str().filter(|text| text.len() <= max as usize && !text.starts_with('\\'));
+            text.inspect(|text| {
+                known.clear();
+                append_text(known, text);
+                *reader = rest;
+            })
+            .is_some()
+        }
+        _ => false,
+    }
+}
+
+/// Checks that the parameters are a valid new event at `now_us`.
+pub(crate) fn check_event(
+    event_table: &EventTable,
+    trigger: &Trigger,
+    parameters: &[u8],
+    now_us: i64,
+) -> Result<(), ParameterError> {
+    resolve_time(event_table, &mut read_event(event_table, trigger, parameters, now_us, Vec::new())?, now_us)
+}
+
+/// Applies the policy's time bounds to a new event. A retry gets its stored decision at any age.
+pub(crate) fn resolve_time(
+    event_table: &EventTable,
+    event: &mut Event,
+    now_us: i64,
+) -> Result<(), ParameterError> {
+    let time = event_table.time;
+    let at_us = event_table.time_bounds.resolve(event.at_us, now_us);
+    event.at_us = at_us.map_err(|reason| ParameterError::value(&event_table.names[time], time, reason))?;
+    event.values[time] = Value::Timestamp(event.at_us);
+    Ok(())
+}
+
+/// Decodes an event, reusing the allocations of `values`.
+#[inline(always)]
+pub(crate) fn read_event(
+    event_table: &EventTable,
+    trigger: &Trigger,
+    parameters: &[u8],
+    now_us: i64,
+    mut values: Vec<Value>,
+) -> Result<Event, ParameterError> {
+    let table = event_table;
+    let mut reader = ParamReader::new(parameters)?;
+    // Those at the end may be left out.
+    if !table.parameters.get(reader.total()..).is_some_and(|rest| rest.iter().all(|it| it.omittable)) {
+        let expected = table.parameters.len();
+        return Err(ParameterError::count(&trigger.procedure, expected, reader.total()));
+    }
+    values.resize_with(table.names.len(), || Value::Null);
+    let parameters = table.parameters.iter().zip(&table.bounds);
+    for (position, ((parameter, bounds), value)) in parameters.zip(&mut values).enumerate() {
+        if !take_as_declared(&mut reader, parameter.column_type, value) {
+            // Only a copy is lent out, so that the reader itself can stay in registers.
+            let mut copy = reader;
+            *value = read_value(event_table, &mut copy, position, now_us)?;
+            reader = copy;
+        }
+        bounds.check(value).map_err(|reason| ParameterError::value(&parameter.name, position, reason))?;
+    }
+    reader.finish()?;
+    table.check_tokens(&values)?;
+    if !table.is_time_given {
+        values[table.time] = Value::Timestamp(now_us);
+    }
+    let Value::Timestamp(at_us) = values[table.time] else { unreachable!("its column is a TIMESTAMP") };
+    let refused = |position: usize, reason: &str| {
+        ParameterError::value(&table.names[position], position, reason.to_string())
+    };
+    if !TIMES_US.contains(&at_us) {
+        return Err(refused(table.time, &format!("must lie in the years 1 to 9998; {UNIT_HINT}")));
+    }
+    let id = match table.id.map(|id| (id, &values[id])) {
+        None | Some((_, Value::Null)) => None,
+        Some((position, Value::Varchar(text))) if text.is_empty() => {
+            return Err(refused(position, "must not be empty: it tells this event from all others"));
+        }
+        Some((_, Value::Varchar(text))) => Some(event_table.decision_id(text)),
+        Some((_, other)) => Some(event_table.decision_id(&other.to_string())),
+    };
+    Ok(Event { values, at_us, id })
+}
+
+/// Reads the next parameter, converting it or applying its default.
+fn read_value(
+    event_table: &EventTable,
+    reader: &mut ParamReader<'_>,
+    position: usize,
+    now_us: i64,
+) -> Result<Value, ParameterError> {
+    let (table, parameter) = (event_table, &event_table.parameters[position]);
+    let refused = |reason| ParameterError::value(&parameter.name, position, reason);
+    let raw = reader.next_param()?.unwrap_or(RawParam::Omitted);
+    match value_of(&raw, parameter.column_type).map_err(refused)? {
+        Value::Null if table.now_values.contains(&position) => Ok(Value::Timestamp(now_us)),
+        Value::Null if parameter.nullable => Ok(table.defaults[position].clone()),
+        Value::Null => Err(refused("must not be NULL".to_string())),
+        value => Ok(value),
+    }
+}

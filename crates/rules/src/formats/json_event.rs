@@ -1,0 +1,245 @@
+//! A JSON object as the parameters of a policy's procedure: each column from where its [`Input`] says.
+//! Members that nobody asks for are passed over.
+
+use crate::model::{Input, Reading};
+use serde::{
+    Deserialize, Deserializer,
+    de::{MapAccess, Visitor},
+};
+use serde_json::value::RawValue;
+use std::{borrow::Cow, fmt};
+use tollgate_procedures::{json, parameter::Parameter};
+use tollgate_schema::{
+    codec::ParamWriter,
+    value::{Value, number},
+};
+
+/// Why an object is no event.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MessageError {
+    #[error("it is not the JSON object that was expected: {0}")]
+    Malformed(String),
+    /// As the writer of the message knows it.
+    #[error("{member}: {reason}")]
+    Member { member: String, reason: String },
+}
+
+/// Appends the parameter set of an event to `out`. A member that is missing is NULL, for which the procedure
+/// takes the column's default.
+pub fn read(
+    message: &[u8],
+    inputs: &[Input],
+    parameters: &[Parameter],
+    out: &mut Vec<u8>,
+) -> Result<(), MessageError> {
+    let malformed = |error: serde_json::Error| MessageError::Malformed(error.to_string());
+    // Of bytes the parser would check each string by itself, but it says where they are no text.
+    let root = str::from_utf8(message).map_or_else(|_| serde_json::from_slice(message), serde_json::from_str);
+    let mut objects = Objects { root: root.map_err(malformed)?, inner: Vec::new() };
+    let mut writer = ParamWriter::new(out);
+    for (input, parameter) in inputs.iter().zip(parameters) {
+        let refused = |reason| MessageError::Member { member: input.member(), reason };
+        let found = objects.find(&input.path)?;
+        if input.reading == Reading::Value
+            && let Some(text) = found.and_then(|raw| json::plain_text(raw.get(), parameter.column_type))
+        {
+            writer.put_str(text);
+            continue;
+        }
+        let value = match found {
+            Some(raw) => value_of(raw.get(), input.reading, parameter).map_err(refused)?,
+            None if input.reading == Reading::Given => Value::from(false),
+            None => Value::Null,
+        };
+        if value == Value::Null && !parameter.nullable {
+            let reason = if found.is_some() { "must not be null" } else { "is missing" };
+            return Err(refused(reason.to_string()));
+        }
+        writer.put_value(&value);
+    }
+    writer.finish();
+    Ok(())
+}
+
+/// The years 1 to 9999. Beyond them lie microseconds that are taken for seconds or milliseconds.
+pub(crate) const YEARS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
+
+fn value_of(raw: &str, reading: Reading, parameter: &Parameter) -> Result<Value, String> {
+    let micros = |a_second: i64| {
+        // Many systems send numbers in quotes, which other columns take, too.
+        let digits = raw.strip_prefix('"').and_then(|raw| raw.strip_suffix('"')).unwrap_or(raw);
+        let number = if raw == "null" { return Ok(Value::Null) } else { number::value_of(digits) };
+        let micros = match number {
+            Some(Value::BigInt(number)) => number.checked_mul(1_000_000 / a_second),
+            // A DECIMAL has twelve places.
+            Some(Value::Decimal(number)) => i64::try_from(number.0 / i128::from(1_000_000 * a_second)).ok(),
+            Some(Value::Float(number)) => Some((number * 1e6 / a_second as f64) as i64),
+            _ => return Err("is no number".to_string()),
+        };
+        let time = micros.filter(|micros| YEARS_US.contains(micros)).map(Value::Timestamp);
+        time.ok_or_else(|| "lies outside the years 1 to 9999: is it of another unit?".to_string())
+    };
+    match reading {
+        Reading::Value => json::value_of(raw, parameter.column_type),
+        Reading::Given => Ok(Value::from(!is_empty(raw))),
+        Reading::Seconds => micros(1),
+        Reading::Milliseconds => micros(1000),
+        Reading::Bin => match serde_json::from_str::<Option<String>>(raw) {
+            Ok(number) => Ok(number.as_deref().map_or(Value::Null, bin)),
+            Err(_) => Err("is no text: put it in quotes".to_string()),
+        },
+    }
+}
+
+/// Who issued a card. NULL for what is no card's number: a token, or so short that six digits give it away.
+pub fn bin(number: &str) -> Value {
+    let digits = number.replace(super::tokens::SEPARATORS, "");
+    let is_card = digits.len() >= 12 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    if is_card { Value::from(&digits[..6]) } else { Value::Null }
+}
+
+/// Whether a value says nothing.
+fn is_empty(raw: &str) -> bool {
+    let inner = |open, close| raw.strip_prefix(open).and_then(|raw| raw.strip_suffix(close));
+    raw == "null"
+        || raw == "\"\""
+        || [('{', '}'), ('[', ']')]
+            .into_iter()
+            .any(|(open, close)| inner(open, close).is_some_and(|inner: &str| inner.trim_ascii().is_empty()))
+}
+
+/// An object and those in it, each read once.
+struct Objects<'a, 'p> {
+    root: Object<'a>,
+    inner: Vec<(&'p [String], Object<'a>)>,
+}
+
+impl<'a, 'p> Objects<'a, 'p> {
+    /// `None`: neither it nor what it would be in is there. An error names the member that is at fault, which
+    /// may be one on the way.
+    fn find(&mut self, path: &'p [String]) -> Result<Option<&'a RawValue>, MessageError> {
+        let refused = |path: &[String], reason: &str| MessageError::Member {
+            member: path.join("."),
+            reason: reason.into(),
+        };
+        let (name, outer) = path.split_last().expect("a path has a member");
+        let object = if outer.is_empty() {
+            &self.root
+        } else if let Some((_, known)) = self.inner.iter().find(|(known, _)| *known == outer) {
+            known
+        } else {
+            let Some(raw) = self.find(outer)?.filter(|raw| raw.get() != "null") else { return Ok(None) };
+            let object = serde_json::from_str(raw.get()).map_err(|_| refused(outer, "is no object"))?;
+            &self.inner.push_mut((outer, object)).1
+        };
+        let mut found = object.0.iter().filter(|(known, _)| known == name).map(|(_, value)| *value);
+        match (found.next(), found.next()) {
+            (_, Some(_)) => Err(refused(path, "is given twice")),
+            (value, None) => Ok(value),
+        }
+    }
+}
+
+struct Object<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Object<'a>, D::Error> {
+        struct Members;
+        impl<'de> Visitor<'de> for Members {
+            type Value = Vec<(Cow<'de, str>, &'de RawValue)>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+                let mut members = Vec::with_capacity(16);
+                while let Some((Name(name), value)) = map.next_entry()? {
+                    members.push((name, value));
+                }
+                Ok(members)
+            }
+        }
+        deserializer.deserialize_map(Members).map(Object)
+    }
+}
+
+/// A member's name, copied only if it has escapes.
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tollgate_schema::{codec::ParamReader, types::Type, value::Decimal};
+
+    fn read_columns(message: &str, columns: &[(&str, Type, bool)]) -> Result<Vec<Value>, String> {
+        let inputs: Vec<Input> =
+            columns.iter().map(|(from, ..)| Input::parse(from).expect("an input")).collect();
+        let parameters: Vec<Parameter> = columns
+            .iter()
+            .map(|(name, column_type, nullable)| Parameter {
+                name: name.to_string(),
+                column_type: *column_type,
+                nullable: *nullable,
+                omittable: false,
+            })
+            .collect();
+        let mut out = Vec::new();
+        read(message.as_bytes(), &inputs, &parameters, &mut out).map_err(|error| error.to_string())?;
+        let parameters = ParamReader::new(&out).expect("a parameter set");
+        Ok(parameters.map(|value| value.expect("a parameter").to_value().expect("a value")).collect())
+    }
+
+    const TEXT: Type = Type::Varchar { max: 9, in_bytes: true };
+
+    #[test]
+    fn columns_come_from_where_their_inputs_say() {
+        let columns = [
+            ("amount", Type::Decimal, false),
+            ("device.id", TEXT, true),
+            ("device.rooted", Type::TinyInt, true),
+            ("given(place)", Type::TinyInt, true),
+            ("place.country", TEXT, true),
+            ("seconds(at)", Type::Timestamp, true),
+        ];
+        let message = r#"{"amount": 1.5, "other": [1], "device": {"id": "d\u0031", "rooted": true},
+            "place": {"city": "X"}, "at": 1772445600.25}"#;
+        let whole = [
+            Value::Decimal(Decimal::new(15, 1)),
+            Value::from("d1"),
+            Value::from(1i8),
+            Value::from(1i8),
+            Value::Null,
+            Value::Timestamp(1_772_445_600_250_000),
+        ];
+        assert_eq!(read_columns(message, &columns).expect("an event"), whole);
+        let quoted = message.replace("1.5", r#""1.5""#).replace("1772445600.25", r#""1772445600.25""#);
+        assert_eq!(read_columns(&quoted, &columns).expect("an event"), whole);
+        let least =
+            read_columns(r#"{"amount": 1, "device": null, "place": { }}"#, &columns).expect("an event");
+        assert_eq!(least[1..], [Value::Null, Value::Null, Value::from(0i8), Value::Null, Value::Null]);
+    }
+
+    #[test]
+    fn what_does_not_fit_is_told_by_its_member() {
+        let check = |message: &str, from: &str, expected: &str| {
+            let refused = read_columns(message, &[(from, TEXT, false)]).expect_err("it is no event");
+            assert!(refused.starts_with(expected), "{refused}");
+        };
+        check("{}", "a.b", "a.b: is missing");
+        check(r#"{"a": ""}"#, "seconds(a)", "a: is no number");
+        for far in ["1e30", "-9e13", "1798600000000000"] {
+            check(&format!(r#"{{"a": {far}}}"#), "milliseconds(a)", "a: lies outside the years");
+        }
+        check(r#"{"a": {"b": null}}"#, "a.b", "a.b: must not be null");
+        check(r#"{"a": 1}"#, "a.b", "a: is no object");
+        check(r#"{"a": {}, "a": {}}"#, "a.b", "a: is given twice");
+        check(r#"{"a": {"b": "x", "b": "y"}}"#, "a.b", "a.b: is given twice");
+        check(r#"{"a": "x", "a": "y"}"#, "a", "a: is given twice");
+        check(r#"{"a": 1}"#, "a", "a: 1 is a number, not VARCHAR");
+        assert!(read_columns(r#"{"a": "ten bytes!"}"#, &[("a", TEXT, false)]).is_err());
+        check("[1]", "a", "it is not the JSON object that was expected");
+        check(r#"{"a": "x""#, "a", "it is not the JSON object that was expected");
+    }
+}

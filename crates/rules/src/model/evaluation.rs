@@ -1,0 +1,49 @@
+//! The result of evaluating an event.
+
+use super::texts::Texts;
+use std::borrow::Cow;
+use tollgate_cel::Observations;
+use tollgate_procedures::transaction::Outcome;
+use tollgate_schema::value::Value;
+
+/// The score when too few rules could be evaluated.
+pub const NO_SCORE: i16 = -1;
+
+/// The level that corresponds to [`NO_SCORE`].
+pub(crate) const NO_LEVEL: &str = "UNKNOWN";
+
+/// The result of evaluating an event. Strings borrow from the policy where possible.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Evaluation<'a> {
+    pub outcome: Outcome,
+    pub action: Cow<'a, str>,
+    /// From 0 to 100, or [`NO_SCORE`]; `None`: the policy has no score.
+    pub score: Option<i16>,
+    pub level: Option<Cow<'a, str>>,
+    pub severity: Option<Cow<'a, str>>,
+    /// The percentage of rules that could be evaluated.
+    pub coverage: i8,
+    /// The names of the rules that hit.
+    pub rules: Vec<Cow<'a, str>>,
+    pub reasons: Texts,
+    pub advice: Texts,
+    pub customer: Option<Cow<'a, str>>,
+}
+
+/// An event and the observations made for it.
+pub(crate) struct Case<'a> {
+    pub(crate) event: &'a [Value],
+    pub(crate) at_us: i64,
+    pub(crate) seen: &'a Observations,
+}
+
+/// Returns the display name of an outcome.
+pub fn outcome_word(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::None => "none",
+        Outcome::Accept => "accept",
+        Outcome::Review => "review",
+        Outcome::Reject => "reject",
+        Outcome::Block => "block",
+    }
+}

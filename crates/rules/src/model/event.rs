@@ -1,0 +1,133 @@
+//! The table that stores the events of a policy.
+
+use super::{
+    event_time::{TimeBounds, TimeMode},
+    ids::{DecisionId, decision_id},
+    input::InputBounds,
+    outputs::{ColumnSource, OutputField},
+    text::is_token,
+};
+use tollgate_procedures::parameter::{Parameter, ParameterError};
+use tollgate_schema::{
+    catalog::{TableId, Ttl},
+    types::{Type, VARCHAR_DEFAULT},
+    value::{Value, convert},
+};
+
+/// The table that stores a policy's events. Indexes refer to the event's values unless noted otherwise.
+#[derive(Debug, Default)]
+pub struct EventTable {
+    pub table: TableId,
+    pub table_name: String,
+    /// The call parameters, in order. They are a prefix of the event's values.
+    pub parameters: Vec<Parameter>,
+    /// The bounds of each parameter.
+    pub bounds: Vec<InputBounds>,
+    /// The indexes of tokenized parameters.
+    pub tokens: Vec<usize>,
+    /// The defaults for omitted parameters.
+    pub defaults: Vec<Value>,
+    /// The names of the event's values.
+    pub names: Vec<String>,
+    /// The hashes that identify `names` in a stored decision.
+    pub columns: Vec<u8>,
+    /// The index of the timestamp. If callers do not supply it, it is last and holds the transaction time.
+    pub time: usize,
+    pub is_time_given: bool,
+    pub(crate) time_bounds: TimeBounds,
+    /// The index of the partitioning key.
+    pub home: usize,
+    /// The index of the event ID.
+    pub id: Option<usize>,
+    /// The column of the table that gets a label later.
+    pub label: Option<usize>,
+    /// All columns that are set later, with their names in lower case.
+    pub later: Vec<(String, usize)>,
+    /// The labels that count as fraud.
+    pub fraud: Vec<String>,
+    /// The index of the amount that reports sum.
+    pub(crate) money: Option<usize>,
+    /// The table's column names. `fills` has the source of each column.
+    pub(crate) column_names: Vec<String>,
+    pub(crate) fills: Vec<ColumnSource>,
+    /// The values that default to the decision time: the timestamp and each DEFAULT NOW column.
+    pub(crate) now_values: Vec<usize>,
+    pub ttl: Option<Ttl>,
+    /// Whether the column that the TTL counts from has DEFAULT NOW.
+    pub(crate) is_ttl_from_now: bool,
+}
+
+impl EventTable {
+    /// Returns whether the caller's timestamp determines an event's position in windows.
+    pub fn uses_caller_time(&self) -> bool {
+        self.is_time_given && self.time_bounds.mode != TimeMode::Arrival
+    }
+
+    /// Returns the table column that stores a value.
+    pub(crate) fn column_of(&self, value: usize) -> Option<usize> {
+        self.fills.iter().position(|fill| *fill == ColumnSource::Value(value))
+    }
+
+    /// Returns the type of a numeric parameter. All integer types map to BIGINT.
+    pub(crate) fn number_type(&self, name: &str) -> Option<Type> {
+        let parameter = self.parameters.iter().find(|parameter| parameter.name.eq_ignore_ascii_case(name))?;
+        match parameter.column_type {
+            number @ (Type::Decimal | Type::Float) => Some(number),
+            other => other.is_integer().then_some(Type::BigInt),
+        }
+    }
+
+    /// Returns whether the named value is tokenized.
+    pub(crate) fn is_token(&self, name: &str) -> bool {
+        self.tokens.iter().any(|value| self.names[*value].eq_ignore_ascii_case(name))
+    }
+
+    /// Rejects plaintext in tokenized values.
+    pub(crate) fn check_tokens(&self, values: &[Value]) -> Result<(), ParameterError> {
+        let is_clear =
+            |position: &&usize| matches!(&values[**position], Value::Varchar(text) if !is_token(text));
+        let Some(&position) = self.tokens.iter().find(is_clear) else { return Ok(()) };
+        let reason = "is kept as a token, and came without being made one: send the event again";
+        Err(ParameterError::value(&self.names[position], position, reason.to_string()))
+    }
+
+    /// Returns the decision ID for an event ID.
+    pub fn decision_id(&self, event: &str) -> DecisionId {
+        decision_id(&self.table_name, event)
+    }
+
+    /// Returns the decision ID for an event ID entered by a user, normalizing it first (`00ff` to `00FF`).
+    pub fn decision_id_of_text(&self, text: &str) -> DecisionId {
+        let id = self.id.and_then(|id| convert(&Value::from(text), self.parameters[id].column_type).ok());
+        id.filter(|id| !id.is_null())
+            .map_or_else(|| self.decision_id(text), |id| self.decision_id(&id.to_string()))
+    }
+
+    pub(crate) fn type_of(&self, told: OutputField) -> Type {
+        match told {
+            OutputField::Value(value) => match self.parameters.get(value) {
+                Some(parameter) => parameter.column_type,
+                None => Type::Timestamp,
+            },
+            OutputField::At => Type::Timestamp,
+            OutputField::Score | OutputField::Coverage => Type::SmallInt,
+            _ => VARCHAR_DEFAULT,
+        }
+    }
+
+    pub(crate) fn is_fraud(&self, label: Option<&str>) -> bool {
+        self.fraud.iter().any(|fraud| label.is_some_and(|label| fraud.eq_ignore_ascii_case(label)))
+    }
+
+    /// Returns a warning if a fraud label differs in case from the declared one: reports count it, but rules
+    /// do not match it.
+    pub fn label_warning(&self, label: &str) -> Option<String> {
+        let declared = self.fraud.iter().find(|fraud| fraud.eq_ignore_ascii_case(label))?;
+        self.fraud.iter().all(|fraud| fraud != label).then(|| {
+            format!(
+                "'{label}' counts as fraud, but a rule that asks for '{declared}' misses it: \
+                 if you have one, label these events again as '{declared}'"
+            )
+        })
+    }
+}

@@ -1,0 +1,83 @@
+//! Validation of caller-supplied event timestamps against the transaction clock.
+//!
+//! Windows and TTLs are computed from an event's timestamp, so an unchecked timestamp lets a caller move an
+//! event out of every window, or have it expire on arrival.
+
+use super::text::iso;
+use serde::Deserialize;
+use std::ops::Range;
+use tollgate_cel::span_text;
+use tollgate_schema::value::timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND};
+
+/// Epoch seconds or milliseconds fall in this year when they are read in a smaller unit.
+const YEAR_1970_US: Range<i64> = 0..365 * MICROS_PER_DAY;
+
+pub(crate) const UNIT_HINT: &str = "check its unit: a number is read as microseconds since 1970 unless the \
+                                    policy maps it with seconds(…) or milliseconds(…)";
+
+/// The `time_mode` key of `[event]`: the timestamp at which an event is evaluated and stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TimeMode {
+    /// The caller's timestamp.
+    #[default]
+    Event,
+    /// The transaction's timestamp. The caller's is validated, but cannot move a window.
+    Arrival,
+    /// The caller's timestamp, however old it is.
+    Replay,
+}
+
+/// The event timestamps that a policy accepts, relative to the clock. Both bounds are inclusive.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TimeBounds {
+    pub(crate) mode: TimeMode,
+    pub(crate) max_age_us: i64,
+    pub(crate) max_ahead_us: i64,
+}
+
+impl Default for TimeBounds {
+    fn default() -> TimeBounds {
+        TimeBounds {
+            mode: TimeMode::default(),
+            max_age_us: MICROS_PER_DAY,
+            max_ahead_us: 300 * MICROS_PER_SECOND,
+        }
+    }
+}
+
+impl TimeBounds {
+    /// Returns the timestamp at which to evaluate an event that is dated `at_us` and arrives at `now_us`.
+    ///
+    /// # Errors
+    /// Returns a message for the caller if `at_us` is out of bounds.
+    pub(crate) fn resolve(&self, at_us: i64, now_us: i64) -> Result<i64, String> {
+        if at_us.saturating_sub(now_us) > self.max_ahead_us {
+            return Err(format!(
+                "{} is more than {} ahead of the server's clock ({}); check the sender's clock and time zone, \
+                 or raise max_ahead in the policy's [event]",
+                iso(at_us),
+                span_text(self.max_ahead_us),
+                iso(now_us),
+            ));
+        }
+        let is_old = now_us.saturating_sub(at_us) > self.max_age_us;
+        match self.mode {
+            _ if is_old && YEAR_1970_US.contains(&at_us) => {
+                Err(format!("{} is not a plausible event time; {UNIT_HINT}", iso(at_us)))
+            }
+            TimeMode::Event | TimeMode::Arrival if is_old => Err(format!(
+                "{} is more than {} behind the server's clock ({}); raise max_age in the policy's [event], or \
+                 set time_mode = \"replay\" to send historical events",
+                iso(at_us),
+                span_text(self.max_age_us),
+                iso(now_us),
+            )),
+            TimeMode::Arrival => Ok(now_us),
+            TimeMode::Event | TimeMode::Replay => Ok(at_us),
+        }
+    }
+}
+
+/// Decisions about rows that stay for good do, too: 9999-01-01.
+pub(crate) const NEVER_US: i64 = 253_370_764_800_000_000;

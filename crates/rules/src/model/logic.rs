@@ -1,0 +1,89 @@
+//! The rules of a policy and the meaning of their actions.
+
+use super::{
+    rule::{Precedence, Rule, SideEffect},
+    scoring::Scoring,
+};
+use tollgate_cel::{ExpressionId, Program, Read};
+use tollgate_procedures::transaction::Outcome;
+
+/// The compiled rules, scoring and actions of a policy.
+#[derive(Debug)]
+pub struct RuleLogic {
+    pub rules: Vec<Rule>,
+    /// Maps the index of a condition in `program` to the index of its rule.
+    pub(crate) rule_positions: Vec<u16>,
+    pub program: Program,
+    pub(crate) scoring: Option<Scoring>,
+    /// The action when no rule with an action matches, or no score can be computed.
+    pub(crate) otherwise: String,
+    /// The action returned when the caller's deadline has passed.
+    pub(crate) past_deadline: String,
+    /// The outcome of each action.
+    pub(crate) actions: Vec<(String, Outcome)>,
+    /// The names and source texts of `[let]` definitions and models.
+    pub(crate) lets: Vec<(String, String)>,
+    /// The side effects when no rule matches.
+    pub(crate) otherwise_consequences: Vec<SideEffect>,
+}
+
+impl RuleLogic {
+    /// Returns whether any rule has an active guard.
+    pub fn is_guarded(&self, now_us: i64) -> bool {
+        self.rules.iter().any(|rule| rule.active_guard(now_us).is_some())
+    }
+
+    /// Returns all possible side effects.
+    pub(crate) fn consequences(&self) -> impl Iterator<Item = &SideEffect> {
+        self.rules.iter().flat_map(|rule| &rule.consequences).chain(&self.otherwise_consequences)
+    }
+
+    /// Returns whether any rule reads or writes a ledger of the entity.
+    pub(crate) fn uses_ledgers_of(&self, entity: usize) -> bool {
+        self.consequences()
+            .any(|it| matches!(it, SideEffect::Give { entity: holder, .. } if *holder == entity))
+            || self.reads_ledgers_of(entity)
+    }
+
+    pub(crate) fn reads_ledgers_of(&self, entity: usize) -> bool {
+        self.program.reads_of(self.rules.iter().map(|rule| rule.condition)).contains(&Read::Ledger(entity))
+    }
+
+    pub(crate) fn gives_rewards(&self) -> bool {
+        self.consequences().any(SideEffect::is_reward)
+    }
+
+    /// Returns whether a rule may be suppressed or demoted. Muting must not make a decision stricter or
+    /// bypass a final rule.
+    pub(crate) fn may_mute(&self, rule: &Rule) -> bool {
+        let accepts = rule.action.as_ref().is_some_and(|action| self.outcome(action) == Outcome::Accept);
+        let only_rewards = !self.is_against(rule)
+            && !rule.consequences.is_empty()
+            && rule.consequences.iter().all(SideEffect::is_reward);
+        rule.precedence == Precedence::Plain && rule.points >= 0 && !accepts && !only_rewards
+    }
+
+    /// Returns whether a rule adds risk points or has an action that does not accept.
+    pub(crate) fn is_against(&self, rule: &Rule) -> bool {
+        rule.points > 0 || rule.action.as_ref().is_some_and(|action| self.outcome(action) != Outcome::Accept)
+    }
+
+    #[inline]
+    pub(crate) fn rule_position(&self, condition: ExpressionId) -> usize {
+        usize::from(self.rule_positions[condition.position()])
+    }
+
+    /// Returns the outcome of an action.
+    pub fn outcome(&self, action: &str) -> Outcome {
+        self.actions.iter().find(|(known, _)| known == action).map_or(Outcome::None, |(_, outcome)| *outcome)
+    }
+}
+
+/// Builds [`RuleLogic::rule_positions`]. The rules must be in compilation order.
+pub(crate) fn rule_positions(rules: &[Rule]) -> Vec<u16> {
+    let mut positions = Vec::new();
+    for (position, rule) in rules.iter().enumerate() {
+        positions.resize(rule.condition.position() + 1, position as u16);
+    }
+    positions
+}

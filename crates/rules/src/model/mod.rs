@@ -1,0 +1,54 @@
+//! The data model: a compiled [`Policy`] and its parts.
+//!
+//! This module depends on the expression language, but on no other part of the rule engine.
+
+mod counters;
+mod dialect;
+mod evaluation;
+mod event;
+mod event_time;
+mod ids;
+mod input;
+mod logic;
+mod matching;
+mod outputs;
+mod policies;
+mod policy;
+mod rule;
+mod scoring;
+mod sources;
+mod text;
+mod texts;
+mod trigger;
+
+pub(crate) use counters::Declines;
+pub use counters::{DecisionCounters, PolicyStats};
+pub use dialect::Dialect;
+pub use dialect::Encoding;
+pub(crate) use dialect::{Content, Layout};
+pub(crate) use evaluation::{Case, NO_LEVEL};
+pub use evaluation::{Evaluation, NO_SCORE, outcome_word};
+pub use event::EventTable;
+pub(crate) use event_time::{NEVER_US, TimeBounds, TimeMode, UNIT_HINT};
+pub(crate) use ids::push_hex;
+pub use ids::{DecisionId, PolicyId, Ruleset, decision_id, hex, parse_id};
+pub use input::{Input, InputBounds, OnError, Reading};
+pub use logic::RuleLogic;
+pub(crate) use logic::rule_positions;
+pub use matching::MADE;
+pub use matching::Matching;
+pub(crate) use outputs::ColumnSource;
+pub use outputs::{OutputField, Outputs, ReviewState};
+pub use policies::{Policies, PolicyName};
+pub(crate) use policy::FollowUp;
+pub use policy::Policy;
+pub use rule::{Guard, Rule};
+pub(crate) use rule::{Precedence, SideEffect, are_of_one_table, is_before};
+pub(crate) use scoring::{GROUPS_MAX, Level, SCORE_MAX, Scoring};
+pub use sources::{DataSources, EntityPath, HistoryPath, ListUse};
+pub(crate) use sources::{Ledger, LedgerKind, ListsTable, SystemTables, reads_elsewhere};
+pub(crate) use text::{TOKEN_BYTES, TOKEN_PREFIX, clip, text_of, with_text_of, words};
+pub use text::{is_token, iso};
+pub(crate) use texts::TEXTS_BYTES_MAX;
+pub use texts::Texts;
+pub use trigger::{Format, HttpEndpoint, KafkaEndpoint, Schedule, Trigger, is_server_path};

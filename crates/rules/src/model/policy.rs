@@ -1,0 +1,106 @@
+//! A compiled policy.
+
+use super::{
+    counters::PolicyStats, event::EventTable, ids::PolicyId, logic::RuleLogic, outputs::Outputs,
+    sources::DataSources, trigger::Trigger,
+};
+use tollgate_cel::Operand;
+use tollgate_procedures::{parameter::partition_of, transaction::Outcome};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    codec::ParamReader,
+    ring::Ring,
+    value::{Value, convert},
+};
+
+/// A compiled policy.
+#[derive(Debug)]
+pub struct Policy {
+    pub id: PolicyId,
+    pub trigger: Trigger,
+    pub event: EventTable,
+    pub sources: DataSources,
+    pub logic: RuleLogic,
+    pub outputs: Outputs,
+    pub stats: PolicyStats,
+    /// Another version, which evaluates every event without affecting the decision.
+    pub shadow: Option<Box<Policy>>,
+    /// Rules that run some time after the decision.
+    pub(crate) follow_ups: Vec<FollowUp>,
+}
+
+impl Policy {
+    pub fn has_follow_ups(&self) -> bool {
+        !self.follow_ups.is_empty()
+    }
+
+    /// Returns the names of the delayed rules.
+    pub(crate) fn later_rules(&self) -> Vec<&str> {
+        self.follow_ups
+            .iter()
+            .flat_map(|later| &later.rules.logic.rules)
+            .map(|rule| rule.name.as_str())
+            .collect()
+    }
+
+    /// Returns this policy, followed by the policy for each delay.
+    pub(crate) fn with_follow_ups(&self) -> impl Iterator<Item = &Policy> {
+        std::iter::once(self).chain(self.follow_ups.iter().map(|later| &later.rules))
+    }
+
+    /// Returns whether any event column is tokenized.
+    pub fn has_tokens(&self) -> bool {
+        !self.event.tokens.is_empty()
+    }
+
+    /// Parses the key of an entity.
+    pub fn key(&self, entity: usize, text: &str) -> Option<Value> {
+        convert(&Value::from(text), self.sources.entities.get(entity)?.key_type)
+            .ok()
+            .filter(|key| *key != Value::Null)
+    }
+
+    /// Returns whether the policy has its own procedure and stores its decisions.
+    pub fn keeps_decisions(&self) -> bool {
+        !self.trigger.is_asked && self.trigger.schedule.is_none()
+    }
+
+    /// Returns the index of the partitioning key among the event's values.
+    pub fn home(&self) -> usize {
+        self.event.home
+    }
+
+    /// Returns the partition of the event in a call, or `None` if the call is invalid.
+    pub fn partition_of(&self, ring: &Ring, parameters: &[u8]) -> Option<u16> {
+        let key = ParamReader::new(parameters).ok()?.nth(self.home())?.ok()?;
+        partition_of(ring, self.event.parameters.get(self.home())?.column_type, &key).ok()
+    }
+
+    /// Returns the table and column index of an operand.
+    pub(crate) fn column_of(&self, catalog: &Catalog, operand: Operand) -> Option<(TableId, usize)> {
+        match operand {
+            Operand::Variable(value) => Some((self.event.table, self.event.column_of(value)?)),
+            Operand::Column(column) => {
+                let table = self.sources.entities[column.entity].histories[column.history].table;
+                Some((table, column.position(catalog.table(table))))
+            }
+        }
+    }
+
+    /// Records a decision in the statistics.
+    pub fn count(&self, event: &[Value], now_us: i64, outcome: Outcome, hits: &[u16]) {
+        self.stats.counters.add(outcome, hits);
+        for hit in hits.iter().map(|hit| usize::from(*hit)) {
+            if outcome != Outcome::Accept && self.logic.rules[hit].active_guard(now_us).is_some() {
+                self.stats.declines[hit].add(self.sources.entities.first().map(|first| &event[first.value]));
+            }
+        }
+    }
+}
+
+/// The rules of a policy that have the same delay.
+#[derive(Debug)]
+pub(crate) struct FollowUp {
+    pub(crate) delay_us: i64,
+    pub(crate) rules: Policy,
+}

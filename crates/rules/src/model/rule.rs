@@ -1,0 +1,111 @@
+//! A single rule, with its precedence, side effects and guard.
+
+use super::sources::{EntityPath, LedgerKind};
+use serde::{Deserialize, Serialize};
+use tollgate_cel::ExpressionId;
+use tollgate_schema::value::Value;
+
+/// One rule.
+#[derive(Debug)]
+pub struct Rule {
+    pub name: String,
+    /// The source text of the condition.
+    pub when: String,
+    pub points: i64,
+    pub action: Option<String>,
+    pub advise: Option<String>,
+    pub(crate) condition: ExpressionId,
+    pub reason: Option<ExpressionId>,
+    pub customer: Option<ExpressionId>,
+    pub severity: Option<ExpressionId>,
+    /// The index of its scoring group.
+    pub(crate) group: Option<usize>,
+    /// The first-hit decision table that it belongs to.
+    pub(crate) first_of: Option<usize>,
+    pub(crate) precedence: Precedence,
+    pub(crate) consequences: Vec<SideEffect>,
+    pub guard: Option<Guard>,
+}
+
+impl Rule {
+    /// Folds over hits to find the rule whose action applies: the first with the highest precedence.
+    #[inline(always)]
+    pub(crate) fn deciding<'r>(so_far: Option<&'r Rule>, next: &'r Rule) -> Option<&'r Rule> {
+        let wins = next.action.is_some() && so_far.is_none_or(|other| other.precedence < next.precedence);
+        if wins { Some(next) } else { so_far }
+    }
+
+    /// Returns the guard, unless it has expired or demoted the rule.
+    pub(crate) fn active_guard(&self, now_us: i64) -> Option<Guard> {
+        self.guard.filter(|guard| !guard.is_demoted && now_us < guard.until_us)
+    }
+
+    pub fn is_demoted(&self) -> bool {
+        self.guard.is_some_and(|guard| guard.is_demoted)
+    }
+
+    /// Returns whether this rule follows `other` in the same first-hit decision table.
+    pub(crate) fn is_row_behind(&self, other: &Rule) -> bool {
+        are_of_one_table(other, self) && is_before(other, self)
+    }
+}
+
+/// The precedence of a rule's action, in ascending order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Precedence {
+    #[default]
+    Plain,
+    /// Overrides plain rules and the score.
+    Allow,
+    /// Cannot be overridden or suppressed.
+    Final,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Guard {
+    /// The expected number of declines by this rule per million decisions.
+    pub per_million: u32,
+    pub until_us: i64,
+    pub is_demoted: bool,
+}
+
+/// Returns whether both rules are rows of the same first-hit decision table.
+pub(crate) fn are_of_one_table(one: &Rule, other: &Rule) -> bool {
+    one.first_of.is_some() && one.first_of == other.first_of
+}
+
+pub(crate) fn is_before(one: &Rule, other: &Rule) -> bool {
+    one.condition.position() < other.condition.position()
+}
+
+/// A side effect of a rule. Indexes refer to the policy's entities and lists, the entity's ledgers, and the
+/// event's values.
+#[derive(Debug)]
+pub(crate) enum SideEffect {
+    Give { entity: usize, ledger: usize, points: i64, counterpart: Option<usize>, kind: LedgerKind },
+    List { list: usize, value: usize, lasts_us: i64 },
+    Set { entity: usize, column: usize, name: String, value: Value },
+}
+
+impl SideEffect {
+    pub(crate) fn is_reward(&self) -> bool {
+        matches!(self, SideEffect::Give { kind: LedgerKind::Reward, .. })
+    }
+
+    /// Returns whether it writes only to the event's partition.
+    pub(crate) fn is_local(&self, entities: &[EntityPath]) -> bool {
+        match self {
+            SideEffect::Give { entity, .. } | SideEffect::Set { entity, .. } => entities[*entity].is_home,
+            SideEffect::List { .. } => false,
+        }
+    }
+
+    /// Returns the index of the event value that identifies its target.
+    pub(crate) fn key(&self, entities: &[EntityPath]) -> usize {
+        match self {
+            SideEffect::Give { entity, .. } | SideEffect::Set { entity, .. } => entities[*entity].value,
+            SideEffect::List { value, .. } => *value,
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The stored data that rules read: entities, their histories, ledgers and lists.
+
+use super::{matching::Matching, text::is_token};
+use std::sync::Arc;
+use tollgate_cel::Program;
+use tollgate_procedures::{abort::Abort, builtin, transaction::Tx};
+use tollgate_schema::{
+    catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
+    row::Slot,
+    types::Type,
+    value::{Value, convert},
+};
+use tollgate_storage::Store;
+
+/// The stored data that the rules of a policy read.
+#[derive(Debug)]
+pub struct DataSources {
+    /// The entities that an event refers to. The first is stored in the event's partition.
+    pub entities: Vec<EntityPath>,
+    /// The lists that rules look up, in program order.
+    pub lists: Vec<ListUse>,
+    pub(crate) lists_table: Option<ListsTable>,
+    pub(crate) own_tables: SystemTables,
+    /// The name of the ledger that stores suppressions.
+    pub(crate) suppressions: String,
+}
+
+/// The access path to an entity's rows.
+#[derive(Debug)]
+pub struct EntityPath {
+    pub name: String,
+    /// The index of its key among the event's values.
+    pub value: usize,
+    /// The type of the key column.
+    pub key_type: Type,
+    /// Its rows are in the partition of the event.
+    pub is_home: bool,
+    /// A table with one row for it.
+    pub row: Option<TableId>,
+    pub histories: Vec<HistoryPath>,
+    /// The names of the histories in expressions.
+    pub history_names: Vec<String>,
+    /// Its key is kept as a token.
+    pub(crate) is_token: bool,
+    pub(crate) ledgers: Vec<Ledger>,
+    /// The columns of its row that rules read, each with the hash that identifies it in a stored decision.
+    pub(crate) row_columns: Vec<(usize, i64)>,
+}
+
+impl EntityPath {
+    /// Returns the histories that a program reads. `number` is the entity's index.
+    pub(crate) fn histories_read(
+        &self,
+        number: usize,
+        program: &Program,
+    ) -> impl Iterator<Item = &HistoryPath> {
+        let histories = self.histories.iter().enumerate();
+        histories.filter(move |(history, _)| program.reads_history(number, *history)).map(|(_, path)| path)
+    }
+
+    /// Rejects a plaintext key if the entity is tokenized.
+    pub fn check_token(&self, text: &str) -> Result<(), String> {
+        match self.is_token && !is_token(text) {
+            true => Err(format!("a {} is known by its token, which POST /api/v1/tokens tells", self.name)),
+            false => Ok(()),
+        }
+    }
+
+    /// Parses a key entered by a user.
+    pub fn key(&self, text: &str) -> Result<Value, Abort> {
+        self.check_token(text).map_err(Abort::user)?;
+        let key = convert(&Value::from(text), self.key_type).ok().filter(|key| *key != Value::Null);
+        key.ok_or_else(|| Abort::user(format!("'{text}' is no {}, which is a {}", self.name, self.key_type)))
+    }
+}
+
+/// The access path to an entity's events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryPath {
+    pub table: TableId,
+    /// The index on key and time, or `None` if the table is clustered by them.
+    pub index: Option<usize>,
+    /// Byte offset of the time in the fixed part of a row.
+    pub time_offset: usize,
+    /// The table is partitioned by another column, so every partition may have rows of a key.
+    pub is_scattered: bool,
+}
+
+impl HistoryPath {
+    /// Returns the access path by key and time, or `None` if only a full scan would work.
+    pub fn find(table: &TableDef, id: TableId, key: usize, time: usize) -> Option<HistoryPath> {
+        let Slot::Fixed { offset } = table.layout.slots[time] else { return None };
+        let index = match table.kind == TableKind::Table(TableOrganization::History { key, time }) {
+            true => None,
+            false => Some(table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?),
+        };
+        let is_scattered = table.partition_column.is_some_and(|column| column != key);
+        Some(HistoryPath { table: id, index, time_offset: offset as usize, is_scattered })
+    }
+}
+
+/// Returns whether the rules read outside the event's partition.
+pub(crate) fn reads_elsewhere(entities: &[EntityPath], program: &Program) -> bool {
+    entities.iter().enumerate().any(|(entity, path)| {
+        !path.is_home && program.asks(entity)
+            || path.histories_read(entity, program).any(|it| it.is_scattered)
+    })
+}
+
+/// The table that stores list entries.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ListsTable {
+    pub(crate) table: TableId,
+    /// The byte offset of the expiry time in the fixed part of a row.
+    pub(crate) until_offset: usize,
+}
+
+/// A list that a policy looks up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListUse {
+    pub name: String,
+    /// The initial entries.
+    pub first: Vec<String>,
+    pub matching: Matching,
+    /// The value of the event that it holds.
+    pub of: String,
+    /// The type of that value if it is a number: an entry is a number as that type writes it.
+    pub(crate) number_type: Option<Type>,
+    /// Set for shadow rules, which create no lists: `first` is used until the list exists.
+    pub(crate) is_provisional: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LedgerKind {
+    Penalty,
+    Reward,
+    Tag,
+}
+
+/// The declaration of a ledger.
+#[derive(Clone, Debug)]
+pub(crate) struct Ledger {
+    pub(crate) table: TableId,
+    pub(crate) name: String,
+    /// `pack.name`, as stored in rows.
+    pub(crate) full_name: String,
+    pub(crate) entity: String,
+    pub(crate) kind: LedgerKind,
+    pub(crate) lasts_us: i64,
+    /// Whether an entry's points decay linearly to zero over its lifetime.
+    pub(crate) decays: bool,
+    pub(crate) most: i64,
+    pub(crate) most_a_day: Option<i64>,
+    pub(crate) counterpart: Option<String>,
+}
+
+/// The IDs of the system tables in a catalog.
+#[derive(Clone, Debug)]
+pub(crate) struct SystemTables(Arc<[TableId]>);
+
+impl SystemTables {
+    pub(crate) fn new(catalog: &Catalog) -> SystemTables {
+        SystemTables(builtin::numbers_in(catalog).into())
+    }
+
+    /// Maps the `ID` of a generated row type to the table's ID in the catalog.
+    #[inline]
+    pub(crate) fn number(&self, table: TableId) -> TableId {
+        self.0[usize::from(table)]
+    }
+
+    pub(crate) fn tx<'a>(&'a self, store: &'a mut Store, now_us: i64) -> Tx<'a> {
+        Tx::new(store, &self.0, now_us, now_us as u64)
+    }
+}

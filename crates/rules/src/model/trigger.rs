@@ -1,0 +1,127 @@
+//! The ways to invoke a policy: procedure calls, HTTP, Kafka and schedules.
+
+use super::{
+    dialect::Dialect,
+    ids::decision_id,
+    input::{Input, OnError},
+};
+use tollgate_cel::Zone;
+
+/// The entry points of a policy and its transaction scope.
+#[derive(Debug)]
+pub struct Trigger {
+    /// The name of the procedure that runs the policy.
+    pub procedure: String,
+    /// Whether that procedure is compiled code, which only evaluates the rules and stores no decisions.
+    pub is_asked: bool,
+    /// Whether all reads and writes, including those of shadow rules, stay in the event's partition.
+    pub is_local: bool,
+    /// Set if the policy runs periodically for each entity instead of on events.
+    pub schedule: Option<Schedule>,
+    pub http: Option<HttpEndpoint>,
+    pub kafka: Option<KafkaEndpoint>,
+}
+
+/// The HTTP endpoint of a policy.
+#[derive(Debug, Default)]
+pub struct HttpEndpoint {
+    pub path: String,
+    pub format: Format,
+    /// The response code of each action in that format.
+    pub(crate) codes: Vec<(String, String)>,
+    /// For each parameter, where it is in the body.
+    pub inputs: Vec<Input>,
+}
+
+/// A topic whose records are events.
+#[derive(Debug)]
+pub struct KafkaEndpoint {
+    pub topic: String,
+    /// `None`: as the topic's own properties say.
+    pub on_error: Option<OnError>,
+    pub format: Format,
+    /// For each parameter, where it is in the record.
+    pub inputs: Vec<Input>,
+}
+
+/// Path prefixes that the server reserves.
+const SERVER_PATHS: &[&str] = &[
+    "/api/v1/session",
+    "/api/v1/users",
+    "/api/v1/roles",
+    "/api/v1/audit",
+    "/api/v1/procedures",
+    "/api/v1/streams",
+    "/api/v1/decisions",
+    "/api/v1/packs",
+    "/api/v1/lists",
+    "/api/v1/casework",
+    "/api/v1/exports",
+    "/api/v1/health",
+    "/api/v1/status",
+    "/api/v1/cluster",
+    "/api/v1/admin",
+    "/api/v1/tokens",
+    "/api/v1/sql",
+    "/mcp",
+    "/api/1.0",
+    "/api/2.0",
+    "/openapi.json",
+    "/console",
+    "/metrics",
+    "/subjects",
+    "/schemas",
+    "/config",
+    "/mode",
+    "/compatibility",
+    "/contexts",
+];
+
+/// Returns whether the server reserves a path.
+pub fn is_server_path(path: &str) -> bool {
+    let is_below =
+        |root: &&str| path.strip_prefix(*root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    path == "/" || SERVER_PATHS.iter().any(is_below)
+}
+
+/// The message format of an endpoint.
+#[derive(Debug, Default)]
+pub enum Format {
+    #[default]
+    Json,
+    Iso8583(Dialect),
+    Iso20022,
+}
+
+#[derive(Debug)]
+pub struct Schedule {
+    pub(crate) every_us: i64,
+    /// From midnight.
+    pub(crate) offset_us: i64,
+    pub(crate) zone: Option<Zone>,
+    /// The schedule as text, such as `every 1d at 3h Europe/Vienna`. Completed runs are recorded under it.
+    pub times: String,
+}
+
+/// The daylight saving time shift.
+const HOUR_US: i64 = 3_600_000_000;
+
+impl Schedule {
+    /// Returns the start of the period that contains `now_us`. Long periods use local time, so that each day
+    /// has one run. Short periods use UTC, so that a repeated hour runs twice.
+    pub fn period_us(&self, now_us: i64) -> i64 {
+        let local_us = now_us + self.zone.as_ref().map_or(0, |zone| zone.offset_us(now_us));
+        (if self.is_short() { now_us } else { local_us })
+            - (local_us - self.offset_us).rem_euclid(self.every_us)
+    }
+
+    pub(crate) fn is_short(&self) -> bool {
+        self.every_us <= HOUR_US
+    }
+
+    /// Returns an entity's *turn*: a timestamp within the period, derived from its key. A run processes
+    /// entities in this order, so one timestamp records its progress.
+    pub(crate) fn turn_us(&self, period_us: i64, key: &str) -> i64 {
+        period_us + (u128::from_be_bytes(decision_id("", key)) % self.every_us as u128) as i64
+    }
+}

@@ -1,0 +1,213 @@
+//! What rules look at, in the store: the rows of the entities that an event is about, ledgers, and lists.
+
+use super::buffers::with_key;
+use crate::model::{DataSources, EntityPath, HistoryPath, ListUse, MADE, clip, with_text_of};
+use tollgate_cel::RuleInputs;
+use tollgate_procedures::{interrupt::Checkpoint, transaction::Tx};
+use tollgate_schema::{
+    row::RowRef,
+    types::Type,
+    value::{NULL_BIGINT, Value, compare, convert},
+};
+use tollgate_storage::{History, Store, Timeline, key, typed::Access};
+
+/// What a transaction shows to rules.
+#[derive(Clone, Copy)]
+pub struct Stores<'a> {
+    /// The event's partition.
+    pub(crate) home: &'a Store,
+    /// All partitions, if entities live in others.
+    pub(crate) all: &'a [&'a Store],
+    pub(crate) now_us: i64,
+    /// It lets the transaction be ended while rules read: histories in each other may take hours.
+    pub(crate) checkpoint: Checkpoint<'a>,
+}
+
+impl<'a> Stores<'a> {
+    /// Those of a transaction in one partition.
+    #[inline(always)]
+    pub(crate) fn of(tx: &'a Tx<'_>) -> Stores<'a> {
+        Stores { home: tx.store(), all: &[], now_us: tx.now_us(), checkpoint: tx.checkpoint() }
+    }
+
+    /// For work that is no transaction.
+    pub fn unwatched(home: &'a Store, all: &'a [&'a Store], now_us: i64) -> Stores<'a> {
+        Stores { home, all, now_us, checkpoint: Checkpoint::NEVER }
+    }
+}
+
+/// For one event.
+pub struct StoreInputs<'a> {
+    sources: &'a DataSources,
+    home: &'a Store,
+    all: &'a [&'a Store],
+    /// The event's values.
+    event: &'a [Value],
+    now_us: i64,
+    checkpoint: Checkpoint<'a>,
+}
+
+impl<'a> StoreInputs<'a> {
+    pub fn new(sources: &'a DataSources, stores: Stores<'a>, event: &'a [Value]) -> StoreInputs<'a> {
+        let Stores { home, all, now_us, checkpoint } = stores;
+        StoreInputs { sources, home, all, event, now_us, checkpoint }
+    }
+
+    /// The partitions that may have rows of an entity.
+    fn stores(&self, entity: &EntityPath) -> &'a [&'a Store] {
+        if entity.is_home { &[] } else { self.all }
+    }
+
+    /// Whether a list has an entry that matches the text. `key`: an empty buffer.
+    fn has_entry(&self, list: &ListUse, text: &str, key: &mut Vec<u8>) -> bool {
+        let Some(lists) = self.sources.lists_table else { return false };
+        key::push_text(Some(list.name.as_bytes()), key);
+        let name_bytes = key.len();
+        let mut is_there = |entry: &str| {
+            key.truncate(name_bytes);
+            key::push_text(Some(entry.as_bytes()), key);
+            self.home.find(lists.table, key).is_some_and(|found| {
+                let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);
+                until_us == NULL_BIGINT || until_us > self.now_us
+            })
+        };
+        if list.is_provisional && !is_there(MADE) {
+            return list.matching.any_entry(text, |entry| list.first.iter().any(|first| first == entry));
+        }
+        list.matching.any_entry(text, is_there)
+    }
+}
+
+/// A number of another kind than a list has, as that kind, if it is one of those too.
+#[inline]
+fn same_number(value: &Value, number_type: Type) -> Option<Value> {
+    let own_type = match value {
+        Value::Decimal(_) => Type::Decimal,
+        Value::Float(_) => Type::Float,
+        other => other.as_integer().map(|_| Type::BigInt)?,
+    };
+    (own_type != number_type)
+        .then(|| convert(value, number_type).ok())?
+        .filter(|it| compare(it, value).is_eq())
+}
+
+/// What the rows of an entity are found by: most keys are numbers, for which there is a quicker way.
+enum Key {
+    Integer(i64),
+    /// In the encoding of indexes.
+    Text(Vec<u8>),
+}
+
+impl Key {
+    /// `None`: the event does not say whom it is about.
+    #[inline(always)]
+    fn new(value: &Value, column_type: Type) -> Option<Key> {
+        match value {
+            Value::Null => None,
+            Value::Varchar(_) => Some(Key::Text(encoded(value, column_type))),
+            value => value.as_integer().map(Key::Integer),
+        }
+    }
+}
+
+/// The encoding of a key, for indexes; empty for NULL.
+pub(crate) fn encoded(value: &Value, column_type: Type) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(24);
+    match value {
+        Value::Varchar(text) => key::push_text(Some(text.as_bytes()), &mut bytes),
+        value => {
+            if let Some(number) = value.as_integer() {
+                key::push_integer(number, column_type, &mut bytes);
+            }
+        }
+    }
+    bytes
+}
+
+impl RuleInputs for StoreInputs<'_> {
+    fn is_known(&self, entity: usize) -> bool {
+        !self.event[self.sources.entities[entity].value].is_null()
+    }
+
+    fn row(&self, entity: usize) -> Option<RowRef<'_>> {
+        let path = &self.sources.entities[entity];
+        let table = path.row?;
+        let key = Key::new(&self.event[path.value], path.key_type)?;
+        let find = |store: &'_ Store| match &key {
+            Key::Integer(key) => store.find_int(table, *key),
+            Key::Text(key) => store.find(table, key),
+        };
+        match self.stores(path) {
+            [] => find(self.home).map(|id| self.home.row(table, id)),
+            stores => stores.iter().find_map(|store| Some(store.row(table, find(store)?))),
+        }
+    }
+
+    fn visit_history<'a>(
+        &'a self,
+        entity: usize,
+        history: usize,
+        until_us: i64,
+        visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+        if let Some(rows) = self.rows_together(entity, history, until_us) {
+            rows.visit(visit);
+        } else if let Some(timeline) = self.timeline(entity, history) {
+            timeline.visit(until_us, visit);
+        }
+    }
+
+    #[inline(always)]
+    fn rows_together(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'_>> {
+        // Each walk begins here.
+        self.checkpoint.pass();
+        let path = &self.sources.entities[entity];
+        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
+        if !self.stores(path).is_empty() || index.is_some() || is_scattered {
+            return None;
+        }
+        let rows = match &self.event[path.value] {
+            Value::Varchar(text) => with_key(|key| {
+                key::push_text(Some(text.as_bytes()), key);
+                self.home.history_bytes(table, key)
+            }),
+            value => self.home.history(table, value.as_integer()?),
+        };
+        Some(rows.up_to(until_us))
+    }
+
+    #[inline]
+    fn timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
+        let path = &self.sources.entities[entity];
+        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
+        let stores = if is_scattered { self.all } else { self.stores(path) };
+        // Each partition has all rows of a replicated table, and they count once.
+        let is_here = stores.is_empty() || self.home.catalog().is_replicated(table);
+        let stores = if is_here { std::slice::from_ref(&self.home) } else { stores };
+        Some(Timeline { stores, table, index, key: &self.event[path.value] })
+    }
+
+    fn is_listed(&self, list: usize, value: &Value) -> bool {
+        let list = &self.sources.lists[list];
+        let is_listed = |text: &str| with_key(|key| self.has_entry(list, clip(text), key));
+        let converted = list.number_type.and_then(|number_type| same_number(value, number_type));
+        // Where policies differ about a list's type, its entries are as somebody wrote them.
+        with_text_of(value, is_listed) == Some(true)
+            || converted.is_some_and(|value| with_text_of(&value, is_listed) == Some(true))
+    }
+
+    fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
+        let path = &self.sources.entities[entity];
+        // Where nobody has an entry, the key need not be written out.
+        if self.stores(path).is_empty() && self.home.count(path.ledgers[ledger].table) == 0 {
+            return self.is_known(entity).then_some(0);
+        }
+        with_text_of(&self.event[path.value], |holder| {
+            let balance = |store: &&Store| path.ledgers[ledger].balance(store, holder, self.now_us);
+            match self.stores(path) {
+                [] => balance(&self.home),
+                stores => stores.iter().map(balance).sum(),
+            }
+        })
+    }
+}

@@ -1,0 +1,451 @@
+//! Penalties, rewards and tags. A *ledger* has entries for each *holder*, which say until when they count,
+//! why, and by whom or by which decision. A balance is never stored: it is the sum of the entries at the
+//! transaction's time, so decay needs no timer and a revoked entry leaves nothing behind.
+
+use super::{
+    buffers::with_key,
+    stored_decision::IdentifiedDecision,
+    system_tables::{IndexKey, Partitions, id_of, random_id},
+};
+use crate::model::{
+    DataSources, DecisionId, EntityPath, Ledger, LedgerKind, Policies, clip, decision_id, hex, iso, parse_id,
+    text_of,
+};
+use serde_json::{Value as Json, json};
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef},
+    system_call::{message, system_call},
+    transaction::{MultiTx, Tx},
+};
+use tollgate_schema::{catalog::TableId, suggest::did_you_mean, timestamp::MICROS_PER_DAY};
+use tollgate_storage::{Store, key, typed::Access};
+
+/// The highest cap. An entry has a point at least, so the cap also bounds how many a rule reads.
+pub(crate) const POINTS_MAX: i64 = 10_000;
+
+/// Entries of one answer.
+pub(crate) const SHOWN_MAX: usize = 200;
+
+/// The table's indexes.
+const OF_HOLDER: usize = 0;
+const BY_STATE: usize = 1;
+
+message! {
+    /// Rows keep its number.
+    enum EntryState {
+        Given,
+        /// It counts until somebody rules on it.
+        Appealed,
+        Upheld,
+        Revoked,
+    }
+}
+
+const STATES: [&str; 4] = ["given", "appealed", "upheld", "revoked"];
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct NewEntry<'a> {
+    pub(crate) id: DecisionId,
+    pub(crate) holder: &'a str,
+    pub(crate) points: i64,
+    pub(crate) lasts_us: i64,
+    pub(crate) decision: Option<&'a DecisionId>,
+    pub(crate) rule: Option<&'a str>,
+    pub(crate) counterpart: Option<&'a str>,
+    pub(crate) reason: Option<&'a str>,
+    pub(crate) author: Option<&'a str>,
+}
+
+impl NewEntry<'_> {
+    pub(crate) fn write(self, tx: &mut Tx<'_>, ledger: &str) -> Result<(), Abort> {
+        let at = tx.now_us();
+        Ok(tx.tollgate_ledgers().insert(TollgateLedgers {
+            id: &self.id,
+            ledger,
+            holder: clip(self.holder),
+            at,
+            until: at + self.lasts_us,
+            points: self.points,
+            decision: self.decision.map(|id| &id[..]),
+            rule_name: self.rule.map(clip),
+            counterpart: self.counterpart.map(clip),
+            reason: self.reason.map(clip),
+            author: self.author,
+            state: EntryState::Given as i8,
+            appeal: None,
+            ruling: None,
+            ruled_by: None,
+            revoked_at: None,
+        })?)
+    }
+}
+
+/// A holder's entries that last beyond a moment, revoked ones too.
+pub(crate) fn entries<'s>(
+    store: &'s Store,
+    table: TableId,
+    ledger: &str,
+    holder: &str,
+    beyond_us: i64,
+) -> impl Iterator<Item = TollgateLedgersRef<'s>> + use<'s> {
+    IndexKey::of(ledger)
+        .text(clip(holder))
+        .rows(store, table, OF_HOLDER, beyond_us)
+        .map(TollgateLedgersRef::from)
+}
+
+/// False if a holder has no entry, as most have not. That is far quicker to tell than what [`entries`] does.
+#[inline]
+pub(crate) fn may_have_entries(store: &Store, table: TableId, ledger: &str, holder: &str) -> bool {
+    with_key(|key| {
+        key::push_text(Some(ledger.as_bytes()), key);
+        key::push_text(Some(clip(holder).as_bytes()), key);
+        store.index_may_have(table, OF_HOLDER, key)
+    })
+}
+
+/// The entries of all holders that are in a state, the oldest first.
+pub(crate) fn entries_in_state<'s>(
+    store: &'s Store,
+    table: TableId,
+    ledger: &str,
+    state: EntryState,
+) -> impl Iterator<Item = TollgateLedgersRef<'s>> + use<'s> {
+    IndexKey::of(ledger).state(state as i8).rows(store, table, BY_STATE, 0).map(TollgateLedgersRef::from)
+}
+
+/// A back-test has entries that were revoked later than its time.
+pub(crate) fn counts(entry: &TollgateLedgersRef<'_>, now_us: i64) -> bool {
+    now_us < entry.until() && entry.revoked_at().is_none_or(|revoked_us| now_us < revoked_us)
+}
+
+/// Revokes all that counts of a holder's entries.
+pub(crate) fn revoke_all(
+    tx: &mut Tx<'_>,
+    ledger: &str,
+    holder: &str,
+    reason: Option<&str>,
+    author: Option<&str>,
+) -> Result<(), Abort> {
+    let (table, now_us) = (tx.tables()[usize::from(TollgateLedgers::ID)], tx.now_us());
+    let counting = entries(tx.store(), table, ledger, holder, now_us).filter(|entry| counts(entry, now_us));
+    let ids: Vec<_> = counting.map(|entry| id_of(entry.id())).collect();
+    ids.iter().try_for_each(|id| set_state(tx, id, EntryState::Revoked, reason, author))
+}
+
+pub(crate) fn set_state(
+    tx: &mut Tx<'_>,
+    id: &DecisionId,
+    state: EntryState,
+    reason: Option<&str>,
+    author: Option<&str>,
+) -> Result<(), Abort> {
+    let now_us = tx.now_us();
+    tx.tollgate_ledgers().update(id, |entry| {
+        entry.set_state(state as i8);
+        if state == EntryState::Appealed {
+            entry.set_appeal(reason.map(clip));
+        } else {
+            entry.set_ruling(reason.map(clip));
+            entry.set_ruled_by(author);
+            entry.set_revoked_at((state == EntryState::Revoked).then_some(now_us));
+        }
+    })?;
+    Ok(())
+}
+
+impl Ledger {
+    /// What its pack declares of it.
+    pub(crate) fn describe(&self, pack: &str) -> Json {
+        let kind = match self.kind {
+            LedgerKind::Penalty => "penalty",
+            LedgerKind::Reward => "reward",
+            LedgerKind::Tag => "tag",
+        };
+        json!({
+            "pack": pack,
+            "ledger": self.name,
+            "kind": kind,
+            "of": self.entity,
+            "lasts_s": self.lasts_us / 1_000_000,
+            "decays": self.decays,
+            "most": self.most,
+        })
+    }
+
+    pub(crate) fn balance(&self, store: &Store, holder: &str, now_us: i64) -> i64 {
+        if !may_have_entries(store, self.table, &self.full_name, holder) {
+            return 0;
+        }
+        let mut entries = entries(store, self.table, &self.full_name, holder, now_us);
+        match self.kind {
+            LedgerKind::Tag => entries.any(|entry| counts(&entry, now_us)).into(),
+            _ => entries.map(|entry| self.worth(&entry, now_us)).sum::<i64>().min(self.most),
+        }
+    }
+
+    /// Decay rounds up: an entry is worth something as long as it lasts.
+    fn worth(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> i64 {
+        match (counts(entry, now_us), self.decays) {
+            (false, _) => 0,
+            (true, false) => entry.points(),
+            (true, true) => {
+                let [left, whole] =
+                    [now_us, entry.at()].map(|from_us| (entry.until() - from_us).max(1) as u128);
+                (entry.points() as u128 * left).div_ceil(whole) as i64
+            }
+        }
+    }
+
+    /// Gives as much as the caps allow. Whether that was anything.
+    pub(crate) fn give(&self, tx: &mut Tx<'_>, mut new: NewEntry<'_>) -> Result<bool, Abort> {
+        let (store, now_us) = (tx.store(), tx.now_us());
+        let beyond = |time_us| entries(store, self.table, &self.full_name, new.holder, time_us);
+        let is_farmed = new.counterpart.is_some_and(|other| {
+            let letters = |text| str::trim(text).chars().flat_map(char::to_lowercase);
+            let is_same = |known| letters(known).eq(letters(clip(other)));
+            is_same("")
+                || is_same(new.holder)
+                || beyond(now_us).any(|entry| entry.counterpart().is_some_and(is_same))
+        });
+        let room = match self.kind {
+            // A tag is renewed once a hundredth of its time has passed: a flood must not fill the ledger.
+            LedgerKind::Tag => {
+                i64::from(!beyond(now_us + new.lasts_us / 100 * 99).any(|entry| counts(&entry, now_us)))
+            }
+            // Entries that will soon be gone leave room, or what happens meanwhile would be forgotten with
+            // them.
+            LedgerKind::Penalty => {
+                self.most
+                    - beyond(now_us + new.lasts_us / 2).map(|entry| self.worth(&entry, now_us)).sum::<i64>()
+            }
+            LedgerKind::Reward => self.most - self.balance(store, new.holder, now_us),
+        };
+        let room_today = self.most_a_day.map_or(room, |most| {
+            let today = beyond(now_us - MICROS_PER_DAY).filter(|entry| entry.at() > now_us - MICROS_PER_DAY);
+            // A reward that was revoked must not be earned again; a penalty that was forgiven must not spare
+            // the next offence.
+            let takes_room = |entry: &TollgateLedgersRef<'_>| {
+                self.kind == LedgerKind::Reward || entry.revoked_at().is_none_or(|at_us| now_us < at_us)
+            };
+            most - today.filter(takes_room).map(|entry| entry.points()).sum::<i64>()
+        });
+        new.points = new.points.min(room).min(room_today);
+        if is_farmed || new.points <= 0 || tx.read().tollgate_ledgers().find(&new.id).is_some() {
+            return Ok(false);
+        }
+        new.write(tx, &self.full_name).map(|()| true)
+    }
+
+    fn statement(&self, tx: &Tx<'_>, holder: &str) -> Json {
+        let (store, now_us) = (tx.store(), tx.now_us());
+        let all: Vec<_> = entries(store, self.table, &self.full_name, holder, 0).collect();
+        let latest: Vec<Json> =
+            all.iter().rev().take(SHOWN_MAX).map(|entry| self.show(entry, now_us)).collect();
+        json!({ "holder": holder, "balance": self.balance(store, holder, now_us), "entries": latest })
+    }
+
+    fn show(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> Json {
+        json!({
+            "entry": hex(&id_of(entry.id())),
+            "holder": entry.holder(),
+            "at": iso(entry.at()),
+            "until": iso(entry.until()),
+            "points": entry.points(),
+            "worth": self.worth(entry, now_us),
+            "decision": entry.decision().map(|id| hex(&id_of(id))),
+            "rule": entry.rule_name(),
+            "reason": entry.reason(),
+            "author": entry.author(),
+            "state": STATES.get(entry.state() as usize),
+            "appeal": entry.appeal(),
+            "ruling": entry.ruling(),
+            "ruled_by": entry.ruled_by(),
+        })
+    }
+}
+
+/// An event has turned out to be fraud: whom it was about loses all rewards.
+pub(crate) fn revoke_rewards(
+    sources: &DataSources,
+    partitions: &mut Partitions<'_, '_>,
+    fraud: &IdentifiedDecision<'_>,
+) -> Result<(), Abort> {
+    for entity in &sources.entities {
+        let key = &fraud.decision.event[entity.value];
+        for ledger in entity.ledgers.iter().filter(|ledger| ledger.kind == LedgerKind::Reward) {
+            let Some(holder) = text_of(key) else { continue };
+            let reason = format!("decision {} was about fraud", hex(&fraud.id));
+            revoke_all(&mut partitions.of(key), &ledger.full_name, &holder, Some(&reason), None)?;
+        }
+    }
+    Ok(())
+}
+
+message! {
+    /// One holder in one ledger.
+    #[derive(serde::Deserialize)]
+    struct Holding {
+        pack: String,
+        ledger: String,
+        holder: String,
+    }
+}
+
+system_call! {
+    /// A holder's balance and latest entries.
+    LedgerStatement("@LedgerStatement") -> Json {
+        holding: Holding,
+    }
+}
+
+system_call! {
+    /// The oldest entries whose appeals wait for a ruling.
+    LedgerAppeals("@LedgerAppeals") -> Json {
+        pack: String,
+        ledger: String,
+    }
+}
+
+system_call! {
+    /// Makes an entry by hand. Answers the statement.
+    LedgerGive("@LedgerGive") -> Json {
+        holding: Holding,
+        points: u32,
+        /// `None`: as long as the ledger says.
+        lasts_us: Option<i64>,
+        reason: Option<String>,
+        author: Option<String>,
+        /// With one, the same call makes its entry only once.
+        idempotency_key: Option<String>,
+    }
+}
+
+system_call! {
+    /// Appeals against entries, upholds them, or revokes them. Answers the statement.
+    LedgerDispute("@LedgerDispute") -> Json {
+        holding: Holding,
+        /// `None`: all that count.
+        entry: Option<String>,
+        state: EntryState,
+        reason: Option<String>,
+        author: Option<String>,
+    }
+}
+
+fn find<'p>(policies: &'p Policies, pack: &str, name: &str) -> Result<(&'p EntityPath, &'p Ledger), Abort> {
+    let entities = || policies.iter().flat_map(|policy| &policy.sources.entities);
+    let all = || entities().flat_map(|entity| entity.ledgers.iter().map(move |ledger| (entity, ledger)));
+    let name = format!("{pack}.{name}");
+    all().find(|(_, ledger)| ledger.full_name == name).ok_or_else(|| {
+        let hint = did_you_mean(&name, all().map(|(_, ledger)| ledger.full_name.as_str()));
+        Abort::user(format!("there is no penalty, reward or tag {name}{hint}"))
+    })
+}
+
+impl Holding {
+    /// Does something in the holder's partition, and answers the statement after it.
+    fn change(
+        &self,
+        policies: &Policies,
+        tx: &mut MultiTx<'_>,
+        work: impl FnOnce(&mut Tx<'_>, &Ledger, &str) -> Result<(), Abort>,
+    ) -> Result<Json, Abort> {
+        let (entity, ledger) = find(policies, &self.pack, &self.ledger)?;
+        let key = entity.key(&self.holder)?;
+        let (holder, tx) = (key.to_string(), &mut tx.partition_of(key));
+        work(tx, ledger, &holder)?;
+        Ok(ledger.statement(tx, &holder))
+    }
+}
+
+pub(crate) fn statement(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    call: LedgerStatement,
+) -> Result<Json, Abort> {
+    call.holding.change(policies, tx, |_, _, _| Ok(()))
+}
+
+pub(crate) fn appeals(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerAppeals) -> Result<Json, Abort> {
+    let ((_, ledger), now_us) = (find(policies, &call.pack, &call.ledger)?, tx.now_us());
+    let waiting = tx.stores().iter().flat_map(|store| {
+        entries_in_state(store, ledger.table, &ledger.full_name, EntryState::Appealed).take(SHOWN_MAX)
+    });
+    let mut waiting: Vec<_> = waiting.collect();
+    waiting.sort_by_key(|entry| entry.at());
+    Ok(
+        json!({ "entries": waiting.iter().take(SHOWN_MAX).map(|entry| ledger.show(entry, now_us)).collect::<Json>() }),
+    )
+}
+
+const HALF_ID: usize = size_of::<DecisionId>() / 2;
+
+pub(crate) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) -> Result<Json, Abort> {
+    call.holding.change(policies, tx, |tx, ledger, holder| {
+        // The first half of the id stands for the key, and the second for what was asked with it.
+        let id = call.idempotency_key.as_ref().map(|key| {
+            let [mut id, body] = [json!([key, holder]), json!([call.points, call.lasts_us, call.reason])]
+                .map(|part| decision_id(&ledger.full_name, &part.to_string()));
+            id[HALF_ID..].copy_from_slice(&body[HALF_ID..]);
+            id
+        });
+        if let Some(id) = id {
+            let mut given = entries(tx.store(), ledger.table, &ledger.full_name, holder, 0);
+            match given.find(|entry| entry.id().starts_with(&id[..HALF_ID])) {
+                Some(entry) if *entry.id() == id => return Ok(()),
+                Some(_) => {
+                    return Err(Abort::user(
+                        "the Idempotency-Key was used with other points, duration or reason: take a new one",
+                    ));
+                }
+                None => {}
+            }
+        }
+        let entry = NewEntry {
+            id: id.unwrap_or_else(|| random_id(tx)),
+            holder,
+            points: call.points.into(),
+            lasts_us: call.lasts_us.unwrap_or(ledger.lasts_us),
+            reason: call.reason.as_deref(),
+            author: call.author.as_deref(),
+            ..NewEntry::default()
+        };
+        if ledger.give(tx, entry)? {
+            return Ok(());
+        }
+        let or_today = if ledger.most_a_day.is_some() { ", in all or by `most_a_day`" } else { "" };
+        Err(Abort::user(format!("{holder} has as much of {} as it allows{or_today}", ledger.full_name)))
+    })
+}
+
+pub(crate) fn dispute(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerDispute) -> Result<Json, Abort> {
+    use EntryState::{Appealed, Given, Revoked, Upheld};
+    let (from, hint): (&[EntryState], _) = match call.state {
+        Given => (&[], "none can"),
+        Appealed => (&[Given], "each can be appealed once"),
+        Upheld => (&[Appealed], "no appeal waits"),
+        Revoked => (&[Given, Appealed, Upheld], "it is revoked already"),
+    };
+    call.holding.change(policies, tx, |tx, ledger, holder| {
+        let is_meant = |entry: &TollgateLedgersRef<'_>| match &call.entry {
+            Some(id) => parse_id(id) == Some(id_of(entry.id())),
+            None => counts(entry, tx.now_us()) || entry.state() == Appealed as i8,
+        };
+        let mut meant =
+            entries(tx.store(), ledger.table, &ledger.full_name, holder, 0).filter(is_meant).peekable();
+        let hint = if meant.peek().is_some() { hint } else { "none is there, or none counts any more" };
+        let open = meant.filter(|entry| from.iter().any(|state| *state as i8 == entry.state()));
+        let ids: Vec<_> = open.map(|entry| id_of(entry.id())).collect();
+        if ids.is_empty() {
+            let state = STATES[call.state as usize];
+            return Err(Abort::user(format!(
+                "{holder} has no such entry in {} that can be {state}: {hint}",
+                ledger.full_name
+            )));
+        }
+        ids.iter()
+            .try_for_each(|id| set_state(tx, id, call.state, call.reason.as_deref(), call.author.as_deref()))
+    })
+}

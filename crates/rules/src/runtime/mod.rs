@@ -1,0 +1,25 @@
+//! Evaluates events and commits each decision atomically with its side effects.
+//!
+//! Start at [`decide`], the stored procedure of a policy. This module also maintains the state that rules
+//! read and write (ledgers, lists, labels and suppressions), and runs delayed and scheduled rules.
+
+pub mod buffers;
+mod cells;
+pub mod decide;
+pub(crate) mod evaluation;
+pub mod guards;
+pub mod inputs;
+pub mod labels;
+mod late_events;
+pub mod ledgers;
+pub mod lists;
+pub(crate) mod output_rows;
+mod overflow;
+pub(crate) mod precedence;
+pub(crate) mod retention;
+pub mod schedules;
+pub(crate) mod side_effects;
+pub mod stored_decision;
+pub mod suppression;
+pub mod system_tables;
+pub mod timers;

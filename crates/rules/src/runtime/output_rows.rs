@@ -1,0 +1,71 @@
+//! Writes the rows that follow from a decision: events, stream rows, alerts, timers and reviews.
+
+use super::{cells::ListForm, retention, stored_decision::IdentifiedDecision};
+use crate::model::{ColumnSource, DecisionId, FollowUp, Outputs, Policy, ReviewState};
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateReviews, TollgateTimers},
+    transaction::Tx,
+};
+use tollgate_storage::{dynamic, typed::Access};
+
+pub(crate) fn alert(
+    outputs: &Outputs,
+    tx: &mut Tx<'_>,
+    decided: &IdentifiedDecision<'_>,
+) -> Result<(), Abort> {
+    outputs
+        .alerts
+        .iter()
+        .try_for_each(|(stream, fills)| insert_row(tx, *stream, fills, decided, &mut String::new()))
+}
+
+pub(crate) fn insert_row(
+    tx: &mut Tx<'_>,
+    table: u16,
+    fills: &[ColumnSource],
+    decided: &IdentifiedDecision<'_>,
+    scratch: &mut String,
+) -> Result<(), Abort> {
+    let now_us = tx.now_us();
+    Ok(dynamic::insert_columns(tx.store_mut(), table, now_us, |position, column| {
+        match fills.get(position) {
+            Some(ColumnSource::Value(value)) => column.put_value(&decided.decision.event[*value]),
+            Some(ColumnSource::Told(told)) => {
+                decided.tell(*told, ListForm::Text, scratch).put_into(*told, column)
+            }
+            Some(ColumnSource::Default) | None => column.put_default(now_us),
+        }
+    })?)
+}
+
+pub(crate) fn set_timers(policy: &Policy, tx: &mut Tx<'_>, id: &DecisionId) -> Result<(), Abort> {
+    for &FollowUp { delay_us, .. } in &policy.follow_ups {
+        let due = tx.now_us() + delay_us;
+        tx.tollgate_timers().upsert(TollgateTimers { id, delay_us, due })?;
+    }
+    Ok(())
+}
+
+pub(crate) fn queue_review(
+    policy: &Policy,
+    tx: &mut Tx<'_>,
+    IdentifiedDecision { id, decision }: &IdentifiedDecision<'_>,
+) -> Result<(), Abort> {
+    if !policy.outputs.is_reviewed(decision.judgement.outcome) {
+        return Ok(());
+    }
+    tx.tollgate_reviews().upsert(TollgateReviews {
+        id,
+        policy: &policy.id.full_name,
+        state: ReviewState::Open as i8,
+        at: decision.decided_us,
+        reviewer: None,
+        claimed_at: None,
+        closed_at: None,
+        verdict: None,
+        note: None,
+        expires: retention::expiry_us(policy, decision),
+    })?;
+    Ok(())
+}

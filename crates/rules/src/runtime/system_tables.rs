@@ -1,0 +1,200 @@
+//! How rules reach the server's own tables, and the partitions that a transaction has: one, all, or the
+//! single store of a back-test. Never knows: what the rows mean.
+
+use super::{
+    buffers::with_key,
+    inputs::Stores,
+    stored_decision::{IdentifiedDecision, StoredDecision},
+};
+use crate::model::{DataSources, DecisionId, EventTable, SystemTables};
+use std::ops::Bound;
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{TollgateDecisions, TollgateDecisionsRef},
+    interrupt::Checkpoint,
+    transaction::{MultiTx, Tx},
+};
+use tollgate_schema::{catalog::TableId, ring::Ring, row::RowRef, types::Type, value::Value};
+use tollgate_storage::{KeyTag, Store, dynamic, key};
+
+impl SystemTables {
+    /// Asks for the place of a decision that will be kept: ids are spread over all of memory.
+    pub(crate) fn prefetch_decision(&self, store: &Store, id: &DecisionId) {
+        let tag = with_key(|key| {
+            key::push_text(Some(id), key);
+            KeyTag::of_encoded(key)
+        });
+        store.prefetch_key(self.number(TollgateDecisions::ID), tag);
+    }
+
+    /// The decision is written straight into its row: the generated type would copy it twice on the way.
+    pub(crate) fn keep_decision(
+        &self,
+        store: &mut Store,
+        id: &DecisionId,
+        decision: &StoredDecision<'_>,
+        expires_us: i64,
+    ) -> Result<(), Abort> {
+        let (table, now_us) = (self.number(TollgateDecisions::ID), decision.decided_us);
+        Ok(dynamic::insert_columns(store, table, now_us, |position, writer| {
+            debug_assert_eq!(writer.column.name, ["ID", "AT", "EXPIRES", "DECISION"][position.min(3)]);
+            match position {
+                0 => writer.put_binary(|out| out.extend_from_slice(id)),
+                1 => writer.put_value(&Value::Timestamp(now_us)),
+                2 => writer.put_value(&Value::Timestamp(expires_us)),
+                3 => writer.put_binary(|out| decision.write(out)),
+                _ => writer.put_default(now_us),
+            }
+        })?)
+    }
+
+    pub(crate) fn has_decision(&self, store: &Store, id: &DecisionId) -> bool {
+        IndexKey::of(id).find(store, self.number(TollgateDecisions::ID)).is_some()
+    }
+
+    pub(crate) fn decision(
+        &self,
+        store: &Store,
+        id: &DecisionId,
+    ) -> Result<Option<StoredDecision<'static>>, Abort> {
+        let table = self.number(TollgateDecisions::ID);
+        let Some(row) = IndexKey::of(id).find(store, table) else { return Ok(None) };
+        Ok(Some(StoredDecision::read(TollgateDecisionsRef::from(row).decision())?.into_owned()))
+    }
+}
+
+/// The partitions of a transaction.
+pub(crate) struct Partitions<'a, 's> {
+    stores: &'a mut [&'s mut Store],
+    /// `None`: there is one store, and every key that is asked for belongs there.
+    ring: Option<&'a Ring>,
+    tables: &'a SystemTables,
+    pub(crate) now_us: i64,
+    checkpoint: Checkpoint<'a>,
+}
+
+impl<'a, 's> Partitions<'a, 's> {
+    pub(crate) fn one(
+        store: &'a mut [&'s mut Store; 1],
+        sources: &'a DataSources,
+        now_us: i64,
+        checkpoint: Checkpoint<'a>,
+    ) -> Self {
+        Partitions { stores: store, ring: None, tables: &sources.own_tables, now_us, checkpoint }
+    }
+
+    pub(crate) fn all(tx: &'a mut MultiTx<'s>, sources: &'a DataSources) -> Self {
+        Partitions {
+            now_us: tx.now_us(),
+            checkpoint: tx.checkpoint(),
+            ring: Some(tx.ring()),
+            stores: tx.stores(),
+            tables: &sources.own_tables,
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.stores.len()
+    }
+
+    /// Which of them a key belongs to.
+    pub(crate) fn place_of(&self, key: &Value) -> usize {
+        self.ring.and_then(|ring| ring.partition_of_value(key)).map_or(0, usize::from)
+    }
+
+    pub(crate) fn at(&mut self, place: usize) -> Tx<'_> {
+        self.tables.tx(self.stores[place], self.now_us)
+    }
+
+    pub(crate) fn of(&mut self, key: &Value) -> Tx<'_> {
+        self.at(self.place_of(key))
+    }
+
+    pub(crate) fn store(&self, place: usize) -> &Store {
+        self.stores[place]
+    }
+
+    pub(crate) fn store_mut(&mut self, place: usize) -> &mut Store {
+        self.stores[place]
+    }
+
+    /// What rules see of an event at that place. `all`: its [`Partitions::stores`].
+    pub(crate) fn seen_from<'v>(&'v self, home: usize, all: &'v [&'v Store]) -> Stores<'v> {
+        Stores { home: all[home], all, now_us: self.now_us, checkpoint: self.checkpoint }
+    }
+
+    pub(crate) fn stores(&self) -> Vec<&Store> {
+        self.stores.iter().map(|store| &**store).collect()
+    }
+
+    /// Does all of some work or, after an error, nothing of it; the transaction goes on.
+    pub(crate) fn attempt<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, Abort>,
+    ) -> Result<T, Abort> {
+        let marks: Vec<_> = self.stores.iter().map(|store| store.mark()).collect();
+        let outcome = work(self);
+        if outcome.is_err() {
+            self.stores.iter_mut().zip(marks).for_each(|(store, mark)| store.rollback_to(mark));
+        }
+        outcome
+    }
+}
+
+/// The first columns of an index.
+pub(crate) struct IndexKey(Vec<u8>);
+
+impl IndexKey {
+    pub(crate) fn of(text: impl AsRef<[u8]>) -> IndexKey {
+        IndexKey(Vec::with_capacity(64)).text(text)
+    }
+
+    pub(crate) fn text(mut self, text: impl AsRef<[u8]>) -> IndexKey {
+        key::push_text(Some(text.as_ref()), &mut self.0);
+        self
+    }
+
+    pub(crate) fn state(mut self, state: i8) -> IndexKey {
+        key::push_integer(state.into(), Type::TinyInt, &mut self.0);
+        self
+    }
+
+    /// The row that has this primary key.
+    pub(crate) fn find(self, store: &Store, table: TableId) -> Option<RowRef<'_>> {
+        store.find(table, &self.0).map(|row| store.row(table, row))
+    }
+
+    /// The rows that begin so, and whose next column, a time or a BIGINT, is greater than `after`.
+    pub(crate) fn rows(
+        mut self,
+        store: &Store,
+        table: TableId,
+        index: usize,
+        after: i64,
+    ) -> impl Iterator<Item = RowRef<'_>> {
+        let length = self.0.len();
+        key::push_integer(after, Type::BigInt, &mut self.0);
+        store.index_range(table, index, Bound::Excluded(&self.0), Bound::Included(&self.0[..length]))
+    }
+}
+
+/// The id in a column of theirs.
+pub(crate) fn id_of(bytes: &[u8]) -> DecisionId {
+    bytes.try_into().expect("an id has sixteen bytes")
+}
+
+pub(crate) fn random_id(tx: &mut Tx<'_>) -> DecisionId {
+    (u128::from(tx.random()) << 64 | u128::from(tx.random())).to_be_bytes()
+}
+
+/// The decision of that id, if the partition has it, with the columns that the event has now.
+pub fn decision_in(
+    event_table: &EventTable,
+    sources: &DataSources,
+    store: &Store,
+    id: &DecisionId,
+) -> Result<Option<IdentifiedDecision<'static>>, Abort> {
+    let Some(mut decision) = sources.own_tables.decision(store, id)? else { return Ok(None) };
+    decision.fit(event_table);
+    Ok(Some(IdentifiedDecision { id: *id, decision }))
+}

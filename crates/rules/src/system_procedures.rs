@@ -1,0 +1,45 @@
+//! The system procedures of the rule engine.
+
+use crate::{
+    analysis::erasure,
+    casework::{decisions, links, reviews},
+    deploy::deployments,
+    model::Policies,
+    runtime::{labels, ledgers, lists, schedules, suppression, timers},
+};
+use tollgate_procedures::{
+    abort::Abort, procedure::Procedure, system_call::SystemCall, transaction::MultiTx,
+};
+
+/// Returns the system procedures for decisions, lists and deployments.
+pub fn own_procedures() -> Vec<Procedure> {
+    decisions::procedures().into_iter().chain(lists::procedures()).chain(deployments::procedures()).collect()
+}
+
+pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
+    vec![
+        with_policies(policies, labels::label),
+        with_policies(policies, ledgers::statement).read_only(),
+        with_policies(policies, ledgers::appeals).read_only(),
+        with_policies(policies, ledgers::give),
+        with_policies(policies, ledgers::dispute),
+        with_policies(policies, suppression::suppress),
+        with_policies(policies, suppression::list).read_only(),
+        with_policies(policies, reviews::list).read_only(),
+        with_policies(policies, reviews::work),
+        with_policies(policies, timers::fire),
+        with_policies(policies, schedules::step),
+        with_policies(policies, schedules::record),
+        with_policies(policies, links::find).read_only(),
+        Procedure::own_everywhere(erasure::erase).that_frees(),
+        Procedure::own_everywhere(erasure::erase_from_streams).that_frees(),
+    ]
+}
+
+fn with_policies<C: SystemCall>(
+    policies: &Policies,
+    code: impl Fn(&Policies, &mut MultiTx<'_>, C) -> Result<C::Answer, Abort> + Send + Sync + 'static,
+) -> Procedure {
+    let policies = policies.clone();
+    Procedure::own_everywhere(move |tx, call| code(&policies, tx, call))
+}

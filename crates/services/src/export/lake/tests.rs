@@ -1,0 +1,152 @@
+//! The lake's decisions, with a stream, a partition and a store that are a few fields each.
+
+use super::{
+    layout::{self, FilePath, StreamFiles},
+    progress::{Step, StreamProgress, next_file, next_picture},
+    store::FileStore,
+};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+use std::collections::BTreeMap;
+use tollgate_config::Config;
+use tollgate_procedures::builtin::exports::FileClaim;
+use tollgate_schema::value::timestamp::MICROS_PER_DAY;
+
+const ROWS: usize = 40;
+const FILE_ROWS: usize = 6;
+
+/// Thirteen rows a day.
+fn time_of(offset: usize) -> i64 {
+    offset as i64 * (MICROS_PER_DAY / 13 + 1)
+}
+
+struct World {
+    /// The stream grows with each step, so whoever looks again finds other rows than before.
+    end: usize,
+    in_force: FileClaim,
+    store: BTreeMap<String, FileClaim>,
+}
+
+impl World {
+    fn new() -> World {
+        World { end: 0, in_force: FileClaim::at(0), store: BTreeMap::new() }
+    }
+
+    fn take_step(&mut self, progress: &mut StreamProgress) {
+        let files = StreamFiles::new("S", 1, 0);
+        self.end = ROWS.min(self.end + 1);
+        match progress.step().clone() {
+            Step::Claim(wanted) => {
+                self.in_force = self.in_force.clone().after(wanted);
+                return progress.on_claim(self.in_force.clone());
+            }
+            Step::Look(from) => {
+                let rows = (from as usize..self.end).take(FILE_ROWS).map(|at| (at as u64, time_of(at)));
+                let wanted = next_file(rows, self.end as u64, i64::MAX, 0);
+                return wanted.into_iter().for_each(|wanted| progress.on_rows(wanted));
+            }
+            Step::Inspect(claim) => {
+                assert!(!self.store.values().any(|file| files.overlaps(&files.path(file).name, &claim)));
+            }
+            Step::Write(claim) => drop(self.store.entry(files.path(&claim).to_string()).or_insert(claim)),
+            Step::Confirm(claim) if claim.to >= self.in_force.to => self.in_force = FileClaim::at(claim.to),
+            Step::Confirm(_) => {}
+        }
+        progress.on_success();
+    }
+
+    fn is_done(&self) -> bool {
+        self.in_force.from == ROWS as i64
+    }
+
+    #[track_caller]
+    fn check(&self) {
+        let offsets: Vec<i64> = self.store.values().flat_map(|file| file.from..file.to).collect();
+        assert_eq!(offsets, (0..ROWS as i64).collect::<Vec<_>>(), "{:#?}", self.store.keys());
+        for (path, file) in &self.store {
+            let day = time_of(file.to as usize - 1) / MICROS_PER_DAY + 1;
+            assert!(path.starts_with(&format!("s/tollgate_date=1970-01-{day:02}/")), "{path}");
+        }
+    }
+}
+
+#[test]
+fn each_row_is_in_one_file_wherever_the_export_is_killed_twice() {
+    for (first, second) in (0..50).flat_map(|first| (first..50).map(move |second| (first, second))) {
+        let (mut world, mut progress) = (World::new(), StreamProgress::new());
+        for step in 0..200 {
+            world.take_step(&mut progress);
+            if step == first || step == second {
+                progress = StreamProgress::new();
+            }
+        }
+        world.check();
+    }
+}
+
+#[test]
+fn each_row_is_in_one_file_while_deposed_leaders_go_on() {
+    for seed in 0..500 {
+        let (mut rng, mut world) = (SmallRng::seed_from_u64(seed), World::new());
+        let mut exports = vec![StreamProgress::new(); 3];
+        for step in 0.. {
+            assert!(step < 10_000, "seed {seed} comes to an end");
+            let progress = &mut exports[rng.random_range(0..3)];
+            world.take_step(progress);
+            if rng.random_ratio(1, 10) {
+                *progress = StreamProgress::new();
+            }
+            if world.is_done() {
+                break;
+            }
+        }
+        // What they were about to do arrives late.
+        exports.iter_mut().for_each(|progress| (0..4).for_each(|_| world.take_step(progress)));
+        world.check();
+    }
+}
+
+#[test]
+fn a_file_is_due_when_it_is_full_or_its_first_row_has_waited() {
+    let file = |end, now_us| next_file([(7, 100), (8, 150)].into_iter(), end, now_us, 1_000);
+    let both = Some(FileClaim { from: 7, to: 9, time_us: 100 });
+    assert_eq!((file(9, 1_099), file(9, 1_100), file(10, 100)), (None, both.clone(), both));
+    assert_eq!(next_file(std::iter::empty(), 9, i64::MAX, 0), None);
+}
+
+#[test]
+fn a_period_has_one_picture() {
+    assert_eq!(next_picture(None, 250, 100), Some(200));
+    assert_eq!(next_picture(Some(200), 299, 100), None);
+    assert_eq!(next_picture(Some(200), 700, 100), Some(700));
+    assert_eq!(next_picture(Some(200), 150, 100), None, "the clock was set back");
+    let path = layout::picture("CARDS", MICROS_PER_DAY + 3_600_250_000).to_string();
+    assert_eq!(path, "cards/tollgate_date=1970-01-02/19700102T010000.250Z.parquet");
+}
+
+#[test]
+fn only_another_file_of_the_same_partition_overlaps() {
+    let claim = |from, to| FileClaim { from, to, time_us: 0 };
+    let files = StreamFiles::new("S", 255, 3);
+    let name = files.path(&claim(10, 20)).name;
+    assert_eq!(name, "00000000000000ff-p003-000000000010-000000000019.parquet");
+    let overlaps = |from, to| files.overlaps(&name, &claim(from, to));
+    assert_eq!([overlaps(10, 15), overlaps(19, 30), overlaps(0, 11)], [true; 3]);
+    assert_eq!([overlaps(10, 20), overlaps(20, 30), overlaps(0, 10)], [false; 3]);
+    assert!(!StreamFiles::new("S", 255, 4).overlaps(&name, &claim(10, 15)));
+    assert!(!StreamFiles::new("S", 256, 3).overlaps(&name, &claim(10, 15)));
+}
+
+#[test]
+fn a_directory_keeps_the_first_file_of_a_name_and_nothing_unfinished() {
+    let root = tempfile::tempdir().unwrap();
+    let config =
+        Config::parse(&format!("[[export]]\nname = \"e\"\nto = {:?}\nstreams = [\"s\"]", root.path()));
+    let open = || FileStore::open(&config.as_ref().unwrap().export[0], "streams").unwrap();
+    let (store, file) = (open(), FilePath { folder: "s/day".to_string(), name: "a".to_string() });
+    assert!(store.names("s/day").unwrap().is_empty());
+    assert!(store.create(&file, b"first".into()).unwrap() && !store.create(&file, b"second".into()).unwrap());
+    assert_eq!(std::fs::read(root.path().join("s/day/a")).unwrap(), b"first");
+    assert_eq!(store.names("s/day").unwrap(), ["a"]);
+    std::fs::write(root.path().join(".unfinished/e.streams/half"), "").unwrap();
+    assert!(open().names(".unfinished/e.streams").unwrap().is_empty());
+}

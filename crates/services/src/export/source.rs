@@ -1,0 +1,21 @@
+//! The parts of a node that exports read from.
+
+use super::stats::ExportStats;
+use crate::schema_registry::Schemas;
+use std::sync::Arc;
+use tollgate_engine::high_watermarks::HighWatermarks;
+use tollgate_node::{calls::router::CallRouter, runtime::executors::Executors};
+
+/// Handles to the node whose rows are exported.
+#[derive(Clone)]
+pub struct SourceNode {
+    /// Milliseconds since the Unix epoch. Distinguishes this cluster's rows from those of other clusters.
+    pub cluster_start_ms: i64,
+    /// Whether another node may have been exporting until recently.
+    pub is_in_cluster: bool,
+    pub router: Arc<CallRouter>,
+    pub executors: Executors,
+    pub high_watermarks: Arc<HighWatermarks>,
+    pub schemas: Arc<Schemas>,
+    pub facts: Arc<ExportStats>,
+}

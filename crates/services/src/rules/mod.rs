@@ -1,0 +1,33 @@
+//! What a server does for rules beside deciding: [`deployment`] changes them, [`background`] runs their timers,
+//! schedules and guards, and [`jobs`] reads their whole past. What any of it means is in
+//! `tollgate_procedures::rules`. Never knows: a protocol's bytes.
+
+pub mod background;
+pub mod conflict;
+pub mod deployment;
+pub mod jobs;
+
+use crate::status::node_status::ProcessMonitor;
+use std::sync::Arc;
+use tollgate_config::Config;
+use tollgate_node::{
+    calls::{change_control::ChangeControl, router::CallRouter, schema_change::SchemaChanges},
+    peers::cluster::Cluster,
+    runtime::{executors::Executors, replication::Replication, status_board::StatusBoard},
+    security::Security,
+};
+
+/// The dependencies of rule deployments, timers and background jobs.
+pub struct RulesService {
+    pub config: Arc<Config>,
+    pub router: Arc<CallRouter>,
+    pub executors: Executors,
+    pub replication: Replication,
+    /// `None` on a single node.
+    pub cluster: Option<Arc<Cluster>>,
+    pub board: Arc<StatusBoard>,
+    pub security: Arc<Security>,
+    pub schema_changes: Arc<SchemaChanges>,
+    pub change_control: ChangeControl,
+    pub process: Arc<ProcessMonitor>,
+}

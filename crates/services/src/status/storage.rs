@@ -1,0 +1,176 @@
+//! What the node's tables, streams and views hold, and the memory that takes.
+
+use serde::Serialize;
+use tollgate_engine::expiry::ExpiryCounts;
+use tollgate_node::{
+    calls::router::CallRouter,
+    runtime::status_board::{PartitionMetrics, StatusBoard},
+};
+use tollgate_schema::catalog::{Catalog, TableId};
+use tollgate_storage::TableMemory;
+
+#[derive(Clone, Debug, Serialize)]
+pub struct StorageStatus {
+    /// Sums over the partitions; but a replicated table's rows are the same in each, and are counted once.
+    pub tables: Vec<TableStatus>,
+    pub partitions: Vec<PartitionStorage>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct PartitionStorage {
+    pub partition: u16,
+    pub tables: Vec<TableStatus>,
+    pub streams: Vec<StreamStatus>,
+}
+
+/// A table, stream or view.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct TableStatus {
+    /// Its place in the schema.
+    pub id: TableId,
+    pub name: String,
+    pub rows: u64,
+    /// Memory of the rows, without their strings.
+    pub row_bytes: u64,
+    /// Memory of the rows' strings.
+    pub tail_bytes: u64,
+    pub index_bytes: u64,
+    /// `None`: it has no TTL.
+    pub expiry: Option<ExpiryStatus>,
+}
+
+/// Rows that were deleted because their time was over.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct ExpiryStatus {
+    /// Since the start.
+    pub rows: u64,
+    /// In the last go.
+    pub last_rows: u64,
+    /// When that was, since 1970; 0: not yet.
+    pub last_us: i64,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct StreamStatus {
+    pub name: String,
+    /// Of the oldest row that it still holds.
+    pub first_offset: u64,
+    /// That its next row will get.
+    pub next_offset: u64,
+}
+
+impl StorageStatus {
+    pub fn gather(board: &StatusBoard, router: &CallRouter) -> StorageStatus {
+        let partitions = board.partitions();
+        // Asked last, it knows every table that was counted.
+        StorageStatus::of(router.registry().catalog(), &partitions)
+    }
+
+    fn of(catalog: &Catalog, partitions: &[PartitionMetrics]) -> StorageStatus {
+        let partitions: Vec<_> =
+            partitions.iter().map(|facts| PartitionStorage::of(catalog, facts)).collect();
+        let mut tables: Vec<_> =
+            (0..).zip(&catalog.tables).map(|(id, def)| TableStatus::new(id, &def.name)).collect();
+        for (place, partition) in partitions.iter().enumerate() {
+            for table in &partition.tables {
+                let has_own_rows = place == 0 || !catalog.is_replicated(table.id);
+                let has_own_expiry = place == 0 || catalog.table(table.id).partition_column.is_some();
+                tables[usize::from(table.id)].add(table, has_own_rows, has_own_expiry);
+            }
+        }
+        StorageStatus { tables, partitions }
+    }
+}
+
+impl PartitionStorage {
+    fn of(catalog: &Catalog, facts: &PartitionMetrics) -> PartitionStorage {
+        let name = |table: TableId| &catalog.table(table).name;
+        let table = |(table, _)| {
+            // A table that is newer than the last measurement is shown as it began.
+            let new = TableMemory { table, ..TableMemory::default() };
+            let taken = facts.memory.get(usize::from(table)).unwrap_or(&new);
+            let expired = facts.expired.iter().find(|expired| expired.table == taken.table);
+            TableStatus {
+                rows: taken.rows,
+                row_bytes: taken.row_bytes,
+                tail_bytes: taken.tail_bytes,
+                index_bytes: taken.index_bytes,
+                expiry: expired.map(ExpiryStatus::of),
+                ..TableStatus::new(taken.table, name(taken.table))
+            }
+        };
+        let stream = |&(stream, first_offset, next_offset): &(TableId, u64, u64)| StreamStatus {
+            name: name(stream).clone(),
+            first_offset,
+            next_offset,
+        };
+        PartitionStorage {
+            partition: facts.partition,
+            tables: (0..).zip(&catalog.tables).map(table).collect(),
+            streams: facts.streams.iter().map(stream).collect(),
+        }
+    }
+}
+
+impl TableStatus {
+    fn new(id: TableId, name: &str) -> TableStatus {
+        TableStatus { id, name: name.to_string(), ..TableStatus::default() }
+    }
+
+    /// Adds what it is in another partition.
+    fn add(&mut self, other: &TableStatus, has_own_rows: bool, has_own_expiry: bool) {
+        self.rows += if has_own_rows { other.rows } else { 0 };
+        self.row_bytes += other.row_bytes;
+        self.tail_bytes += other.tail_bytes;
+        self.index_bytes += other.index_bytes;
+        if let Some(other) = other.expiry {
+            let expiry = self.expiry.get_or_insert_default();
+            if has_own_expiry {
+                expiry.rows += other.rows;
+                expiry.last_rows += other.last_rows;
+            }
+            expiry.last_us = expiry.last_us.max(other.last_us);
+        }
+    }
+}
+
+impl ExpiryStatus {
+    fn of(expired: &ExpiryCounts) -> ExpiryStatus {
+        ExpiryStatus { rows: expired.rows, last_rows: expired.last_rows, last_us: expired.last_us }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tollgate_schema::ddl;
+
+    #[test]
+    fn a_replicated_table_s_rows_are_counted_once() {
+        let mut catalog = Catalog::default();
+        let ddl = "CREATE TABLE stations (id INTEGER NOT NULL); CREATE TABLE cards (id INTEGER NOT NULL);
+                   PARTITION TABLE cards ON COLUMN id;";
+        ddl::extend(&mut catalog, ddl).expect("it is sound");
+        let memory = |table, rows| TableMemory { table, rows, row_bytes: 100, ..TableMemory::default() };
+        let expired = |table, rows| ExpiryCounts { table, rows, ..ExpiryCounts::default() };
+        let facts = |partition| PartitionMetrics {
+            partition,
+            memory: vec![memory(0, 17), memory(1, 1_000)],
+            expired: vec![expired(0, 3), expired(1, 5)],
+            ..PartitionMetrics::default()
+        };
+        let status = StorageStatus::of(&catalog, &[facts(0), facts(1)]);
+        let shown = |table: &TableStatus| {
+            (table.name.clone(), table.rows, table.row_bytes, table.expiry.expect("a TTL").rows)
+        };
+        let tables: Vec<_> = status.tables.iter().map(shown).collect();
+        assert_eq!(tables, [("STATIONS".to_string(), 17, 200, 3), ("CARDS".to_string(), 2_000, 200, 10)]);
+        let unmeasured = StorageStatus::of(&catalog, &[PartitionMetrics::default()]);
+        assert_eq!(
+            unmeasured.partitions[0].tables,
+            [TableStatus::new(0, "STATIONS"), TableStatus::new(1, "CARDS")]
+        );
+        let empty = StorageStatus::of(&catalog, &[]);
+        assert_eq!((empty.tables.len(), empty.tables[0].rows, empty.tables[0].expiry), (2, 0, None));
+    }
+}

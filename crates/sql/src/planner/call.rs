@@ -1,0 +1,334 @@
+//! Calls of functions: which one a name and the types of the arguments mean. It never knows what a function
+//! computes.
+
+use super::{Field, Planner, Relation, Typed, settled, split_name, type_error};
+use crate::{
+    Datum, ErrorKind, Function, SqlError, SqlType,
+    error::Result,
+    expression::{Expr, SubqueryUse},
+    functions::{self, Pattern, time},
+    plan::Node,
+};
+use sqlparser::ast::{self, Expr as E};
+use std::sync::Arc;
+use tollgate_schema::{catalog::CompareOp, suggest::did_you_mean};
+
+/// The cost of looking a function up by its name.
+const LOOKUP_STEPS: usize = 1_000;
+
+impl<'a> Planner<'a> {
+    pub(super) fn call(&mut self, call: &'a ast::Function) -> Result<Typed> {
+        let name = split_name(&call.name)?.1.value.to_ascii_lowercase();
+        let list = match &call.args {
+            ast::FunctionArguments::Subquery(query) if name == "array" => {
+                return self.subquery_value(SubqueryUse::Array, query);
+            }
+            ast::FunctionArguments::Subquery(query) => {
+                return self
+                    .subquery_value(SubqueryUse::Value, query)
+                    .and_then(|value| self.named_call(&name, vec![value]));
+            }
+            ast::FunctionArguments::List(list) => Some(list),
+            ast::FunctionArguments::None => None,
+        };
+        if let Some(typed) = self.aggregate_or_window(&name, call, list)? {
+            return Ok(typed);
+        }
+        let is_plain = list.is_none_or(|list| list.duplicate_treatment.is_none() && list.clauses.is_empty());
+        if !is_plain || call.filter.is_some() || !call.within_group.is_empty() {
+            return Err(SqlError::syntax(format!("{} is no aggregate", name.to_uppercase())));
+        }
+        let written = arguments(list.map_or(&[], |list| &list.args))?;
+        self.spend(LOOKUP_STEPS)?;
+        let candidates = self.candidates(&name);
+        let is_unit = |position: usize| {
+            candidates.iter().any(|function| {
+                takes_count(function, written.len()) && function.parameter(position) == Pattern::Unit
+            })
+        };
+        let argument = |(position, expr): (usize, &&'a E)| match expr {
+            E::Identifier(word) if is_unit(position) => Ok(Typed::literal(word.value.as_str())),
+            _ => self.expr(expr),
+        };
+        let arguments = written.iter().enumerate().map(argument).collect::<Result<_>>()?;
+        self.named_call(&name, arguments)
+    }
+
+    /// What a word means that is no column.
+    pub(super) fn word(&mut self, word: &str) -> Result<Option<Typed>> {
+        let is_function =
+            word == "now" || self.candidates(word).iter().any(|function| function.counts.1 == 0);
+        is_function.then(|| self.named_call(word, Vec::new())).transpose()
+    }
+
+    /// Forms that do not compute all of their arguments, or that depend on more than those, come first.
+    fn named_call(&mut self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
+        let now = Typed::new(Expr::Now, SqlType::Timestamp);
+        match (name, arguments.len()) {
+            (
+                "now"
+                | "current_timestamp"
+                | "localtimestamp"
+                | "transaction_timestamp"
+                | "statement_timestamp",
+                0,
+            ) => Ok(now),
+            ("current_date", 0) => Ok(Typed::new(self.convert(now, SqlType::Date)?, SqlType::Date)),
+            ("date", 1) => Ok(Typed::new(self.convert(arguments.remove(0), SqlType::Date)?, SqlType::Date)),
+            ("coalesce" | "ifnull" | "nvl", 1..) => self
+                .unify(arguments, "choose between")
+                .map(|(all, sql_type)| Typed::new(Expr::Coalesce(all), sql_type)),
+            ("nullif", 2) => {
+                let (other, value) = (arguments.remove(1), arguments.remove(0));
+                let again = self.copy(&value)?;
+                let is_equal = Expr::Compare(CompareOp::Equal, self.pair(again, other)?);
+                self.choice(vec![is_equal], vec![Typed::literal(Datum::Null), value])
+            }
+            ("decode", 3..) => self.decode(arguments),
+            ("greatest" | "least", 1..) => {
+                let ((all, sql_type), is_greatest) = (self.unify(arguments, "compare")?, name == "greatest");
+                let extreme = Function::metered(name, "any... => any", move |all, _| {
+                    let values = all.iter().filter(|datum| !datum.is_null());
+                    Ok(if is_greatest { values.max() } else { values.min() }.cloned().unwrap_or_default())
+                });
+                Ok(Typed::new(Expr::Call(Arc::new(extreme), all), sql_type))
+            }
+            ("date_part", 2) => self.extract(arguments),
+            ("concat", _) if self.is_postgresql() => self.apply("_concat_values", arguments),
+            ("log", 1) if self.is_postgresql() => self.apply("log10", arguments),
+            _ => match self.table_function(name, &mut arguments, false)? {
+                Some(Relation { node, fields }) => {
+                    let functions = self.scope().table_functions.as_mut().filter(|_| fields.len() == 1);
+                    functions
+                        .ok_or_else(|| SqlError::syntax(format!("{name} gives rows: let it stand in FROM")))?
+                        .push(node);
+                    Ok(fields[0].typed())
+                }
+                None => self.apply(name, arguments),
+            },
+        }
+    }
+
+    /// `DECODE(value, search, result, … [, default])`, in which a NULL equals a NULL.
+    fn decode(&mut self, arguments: Vec<Typed>) -> Result<Typed> {
+        let mut arguments = arguments.into_iter();
+        let (value, mut conditions, mut results) =
+            (arguments.next().expect("there are three"), Vec::new(), Vec::new());
+        while let Some(search) = arguments.next() {
+            match arguments.next() {
+                Some(result) => {
+                    let again = self.copy(&value)?;
+                    conditions.push(Expr::Identical(self.pair(again, search)?));
+                    results.push(result);
+                }
+                None => results.push(search),
+            }
+        }
+        // VoltDB prints numbers where other results are texts.
+        if results.iter().any(|result| result.sql_type == SqlType::Text) {
+            let texts = results
+                .into_iter()
+                .map(|result| Ok(Typed::new(self.convert(result, SqlType::Text)?, SqlType::Text)));
+            results = texts.collect::<Result<_>>()?;
+        }
+        self.choice(conditions, results)
+    }
+
+    /// The first argument names the part.
+    fn extract(&mut self, arguments: Vec<Typed>) -> Result<Typed> {
+        let name =
+            if time::has_fraction(unit_of(&arguments[0])?) { "_extract_decimal" } else { "_extract_integer" };
+        self.apply(name, arguments)
+    }
+
+    /// The calls that SQL writes with words between their arguments.
+    pub(super) fn worded_call(&mut self, expr: &'a E) -> Result<Typed> {
+        let no_scale = |field: &ast::CeilFloorKind| {
+            *field == ast::CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime)
+        };
+        let (name, written): (&str, Vec<&E>) = match expr {
+            E::Extract { field, expr, .. } => {
+                let arguments = vec![Typed::literal(field.to_string().trim_matches('\'')), self.expr(expr)?];
+                return self.extract(arguments);
+            }
+            E::Substring { expr, substring_from: None, substring_for: Some(length), .. } => {
+                ("left", vec![expr, length])
+            }
+            E::Substring { expr, substring_from, substring_for, .. } => (
+                "substring",
+                [expr].into_iter().chain(substring_from).chain(substring_for).map(|expr| &**expr).collect(),
+            ),
+            E::Overlay { expr, overlay_what, overlay_from, overlay_for } => (
+                "overlay",
+                [expr, overlay_what, overlay_from]
+                    .into_iter()
+                    .chain(overlay_for)
+                    .map(|expr| &**expr)
+                    .collect(),
+            ),
+            E::Trim { expr, trim_characters: Some(letters), .. } => {
+                ("btrim", [&**expr].into_iter().chain(letters).collect())
+            }
+            // VoltDB trims a whole text, PostgreSQL any of its characters.
+            E::Trim { expr, trim_where, trim_what, .. } => {
+                let names = match trim_where {
+                    Some(ast::TrimWhereField::Leading) => ["ltrim", "_trim_leading"],
+                    Some(ast::TrimWhereField::Trailing) => ["rtrim", "_trim_trailing"],
+                    _ => ["btrim", "_trim_both"],
+                };
+                let name = names[usize::from(trim_what.is_some() && !self.is_postgresql())];
+                (name, [expr].into_iter().chain(trim_what).map(|expr| &**expr).collect())
+            }
+            E::Position { expr, r#in } => ("position", vec![expr, r#in]),
+            E::Ceil { expr, field } if no_scale(field) => ("ceiling", vec![expr]),
+            E::Floor { expr, field } if no_scale(field) => ("floor", vec![expr]),
+            E::AtTimeZone { timestamp, time_zone } => ("timezone", vec![time_zone, timestamp]),
+            E::Tuple(_) => {
+                return Err(SqlError::syntax("a row of values stands only beside another one, or before IN"));
+            }
+            E::GroupingSets(_) | E::Cube(_) | E::Rollup(_) => {
+                return Err(SqlError::unsupported("grouping by several sets"));
+            }
+            _ => return Err(SqlError::unsupported("this kind of expression")),
+        };
+        let arguments = self.exprs(written)?;
+        self.apply(name, arguments)
+    }
+
+    fn candidates(&self, name: &str) -> Vec<Function> {
+        let added = self.setting.extension.map_or(Vec::new(), |extension| extension.functions(name));
+        added.into_iter().chain(functions::named(name)).collect()
+    }
+
+    /// Calls the first function of that name that takes the arguments, and best one that takes what stands in
+    /// quotes as a text.
+    pub(super) fn apply(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed> {
+        self.spend(LOOKUP_STEPS)?;
+        let candidates = self.candidates(name);
+        if candidates.is_empty() {
+            let hint = did_you_mean(name, functions::function_names());
+            return Err(SqlError::new(
+                ErrorKind::UnknownFunction,
+                format!("there is no function {}{hint}", name.to_uppercase()),
+            ));
+        }
+        let takes = |function: &&Function| {
+            takes_count(function, arguments.len())
+                && arguments
+                    .iter()
+                    .enumerate()
+                    .all(|(position, argument)| takes(function.parameter(position), argument.sql_type))
+        };
+        let readings = |function: &&Function| {
+            let is_read = |(position, argument): &(usize, &Typed)| {
+                matches!(argument.expr, Expr::Literal(Datum::Text(_)))
+                    && function.parameter(*position) != Pattern::Type(SqlType::Text)
+            };
+            arguments.iter().enumerate().filter(is_read).count()
+        };
+        let Some(function) = candidates.iter().filter(takes).min_by_key(readings) else {
+            let given: Vec<String> = arguments.iter().map(|argument| argument.sql_type.to_string()).collect();
+            let known: Vec<String> = candidates
+                .iter()
+                .map(|function| format!("{function:?}").trim_start_matches('_').to_string())
+                .collect();
+            return Err(type_error(format!("expected {}, found ({})", known.join(" or "), given.join(", "))));
+        };
+        self.invoke(function.clone(), arguments)
+    }
+
+    pub(super) fn invoke(&mut self, function: Function, arguments: Vec<Typed>) -> Result<Typed> {
+        let (mut exprs, mut first) = (Vec::new(), SqlType::Unknown);
+        for (position, argument) in arguments.into_iter().enumerate() {
+            let to = match (function.parameter(position), argument.sql_type) {
+                (Pattern::Unit, _) => {
+                    exprs.push(self.unit(argument)?);
+                    continue;
+                }
+                (Pattern::Type(to), _) => to,
+                (Pattern::Printable, _) => SqlType::Text,
+                (Pattern::Number, SqlType::Unknown) => SqlType::Float,
+                (Pattern::Number, number) => number.max(SqlType::BigInt),
+                (Pattern::Array, array) => settled(array.array()),
+                (Pattern::Element, _) => first.element().unwrap_or_default(),
+                (Pattern::Same, _) => first,
+                (Pattern::Any, any) => settled(any),
+            };
+            first = if position == 0 { to } else { first };
+            exprs.push(self.convert(argument, to)?);
+        }
+        let sql_type = match function.result {
+            Pattern::Type(sql_type) => sql_type,
+            Pattern::Element => first.element().unwrap_or_default(),
+            _ => first,
+        };
+        Ok(Typed::new(Expr::Call(Arc::new(function), exprs), sql_type))
+    }
+
+    /// A unit of time as functions get it. One that is a parameter is looked up when its value is there.
+    fn unit(&mut self, word: Typed) -> Result<Expr> {
+        if matches!(word.expr, Expr::Literal(_)) {
+            return Ok(Expr::Literal(Datum::Integer(unit_of(&word)? as i64)));
+        }
+        let find = |word: &[Datum]| Ok(Datum::Integer(time::find_unit(word[0].as_str())? as i64));
+        let find = Function::metered("unit", "text -> bigint", move |word, _| find(word));
+        Ok(Expr::Call(Arc::new(find), vec![self.convert(word, SqlType::Text)?]))
+    }
+
+    /// The rows of a function, which takes the arguments away. `None`: no such function gives rows.
+    pub(super) fn table_function(
+        &mut self,
+        name: &str,
+        arguments: &mut Vec<Typed>,
+        is_numbered: bool,
+    ) -> Result<Option<Relation>> {
+        let types: Vec<SqlType> = arguments.iter().map(|argument| argument.sql_type).collect();
+        let added = self.setting.extension.and_then(|extension| extension.table_function(name, &types));
+        let Some(function) = added.or_else(|| functions::table_function(name, &types)) else {
+            return Ok(None);
+        };
+        let converted =
+            arguments.drain(..).zip(&function.parameters).map(|(argument, to)| self.convert(argument, *to));
+        let arguments = converted.collect::<Result<_>>()?;
+        let columns = function.columns.iter().map(|column| (column.name.as_str(), column.sql_type));
+        let columns = columns.chain(is_numbered.then_some(("ordinality", SqlType::BigInt)));
+        let fields: Vec<Field> =
+            columns.map(|(name, sql_type)| Field::new(self.folded(name), self.slot(), sql_type)).collect();
+        let slots = fields.iter().map(|field| field.slot).collect();
+        Ok(Some(Relation { node: Node::Function { function, arguments, slots }, fields }))
+    }
+}
+
+/// The arguments of a call, which have no names.
+pub(super) fn arguments(written: &[ast::FunctionArg]) -> Result<Vec<&E>> {
+    let plain = |argument| match argument {
+        &ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ref expr)) => Ok(expr),
+        ast::FunctionArg::Unnamed(_) => Err(SqlError::syntax("only COUNT takes *")),
+        _ => Err(SqlError::unsupported("an argument with a name")),
+    };
+    written.iter().map(plain).collect()
+}
+
+fn takes_count(function: &Function, count: usize) -> bool {
+    (function.counts.0..=function.counts.1).contains(&count)
+}
+
+fn takes(pattern: Pattern, given: SqlType) -> bool {
+    match pattern {
+        _ if given == SqlType::Unknown => true,
+        Pattern::Type(wanted) => {
+            given.common(wanted) == Some(wanted) || given.is_integer() && wanted.is_integer()
+        }
+        Pattern::Number => given.is_number(),
+        Pattern::Array => given.element().is_some(),
+        Pattern::Unit => given == SqlType::Text,
+        Pattern::Any | Pattern::Printable | Pattern::Element | Pattern::Same => true,
+    }
+}
+
+fn unit_of(argument: &Typed) -> Result<usize> {
+    let Expr::Literal(Datum::Text(word)) = &argument.expr else {
+        return Err(SqlError::syntax("expected a unit of time such as SECOND, HOUR or DAY"));
+    };
+    time::find_unit(word)
+}

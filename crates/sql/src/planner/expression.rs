@@ -1,0 +1,324 @@
+//! Expressions: names, literals, parameters, subqueries, and the conversions between types that need no CAST.
+//! It never knows which clause an expression stands in; the scope says what may stand there.
+
+use super::{Field, Planner, Relation, Typed, settled, type_error};
+use crate::{
+    Datum, ErrorKind, PlanBudget, SqlError, SqlType,
+    error::Result,
+    execute::constant,
+    expression::{Expr, Slot, Subquery, SubqueryUse},
+    plan::Node,
+};
+use sqlparser::{ast, tokenizer::Span};
+use std::sync::Arc;
+use tollgate_schema::{
+    suggest::did_you_mean,
+    value::{bytes_of_hex, number},
+};
+
+/// What is computed of literals while planning is at most this large, so that planning stays short.
+const FOLDED_BYTES_MAX: usize = 1_024;
+
+impl<'a> Planner<'a> {
+    pub(super) fn expr(&mut self, expr: &'a ast::Expr) -> Result<Typed> {
+        self.grow(1)?;
+        // Names are resolved by linear search.
+        if !matches!(expr, ast::Expr::Value(_)) {
+            self.spend(self.scopes.iter().map(|scope| scope.fields.len() + scope.aliases.len()).sum())?;
+        }
+        let typed = self.deeper(1, |planner| match expr {
+            ast::Expr::Nested(inner) | ast::Expr::Collate { expr: inner, .. } => planner.expr(inner),
+            ast::Expr::Value(value) => planner.literal(&value.value),
+            ast::Expr::Identifier(name) => planner.name(None, name),
+            ast::Expr::CompoundIdentifier(names) => {
+                planner.name(names.iter().nth_back(1), &names[names.len() - 1])
+            }
+            ast::Expr::BinaryOp { .. } => planner.binary(expr),
+            ast::Expr::Function(function) => planner.call(function),
+            _ => planner.operator(expr),
+        });
+        typed.and_then(|typed| folded(typed, &self.state.budget)).map_err(|error| error.at(start_of(expr)))
+    }
+
+    /// An expression that has to be true, false or NULL.
+    pub(super) fn condition(&mut self, expr: &'a ast::Expr) -> Result<Expr> {
+        let typed = self.expr(expr)?;
+        if !matches!(typed.sql_type, SqlType::Boolean | SqlType::Unknown) {
+            return Err(
+                type_error(format!("expected a condition, found {}", typed.sql_type)).at(start_of(expr))
+            );
+        }
+        self.convert(typed, SqlType::Boolean).map_err(|error| error.at(start_of(expr)))
+    }
+
+    /// The conditions of a WHERE, which may be missing.
+    pub(super) fn conditions(&mut self, expr: Option<&'a ast::Expr>) -> Result<Vec<Expr>> {
+        Ok(expr.map(|expr| self.condition(expr)).transpose()?.map_or(Vec::new(), Expr::conjuncts))
+    }
+
+    pub(super) fn exprs(&mut self, exprs: impl IntoIterator<Item = &'a ast::Expr>) -> Result<Vec<Typed>> {
+        exprs.into_iter().map(|expr| self.expr(expr)).collect()
+    }
+
+    pub(super) fn literal(&mut self, value: &ast::Value) -> Result<Typed> {
+        use ast::Value as V;
+        let datum = match value {
+            V::Null => Datum::Null,
+            V::Boolean(truth) => Datum::Boolean(*truth),
+            V::Number(digits, _) => self.spend(digits.len()).and_then(|()| number_of(digits))?,
+            V::SingleQuotedString(text)
+            | V::EscapedStringLiteral(text)
+            | V::NationalStringLiteral(text)
+            | V::UnicodeStringLiteral(text) => Datum::text(text),
+
+            V::HexStringLiteral(digits) => {
+                let bytes = bytes_of_hex(digits)
+                    .ok_or_else(|| SqlError::syntax("expected two hexadecimal digits a byte"));
+                Datum::Binary(bytes?.into())
+            }
+            V::Placeholder(name) => return self.parameter(name),
+            _ => return Err(SqlError::unsupported("this kind of literal")),
+        };
+        self.state.budget.hold(datum.bytes()).map(|()| Typed::literal(datum))
+    }
+
+    fn parameter(&mut self, name: &str) -> Result<Typed> {
+        let slot = name.strip_prefix('$').and_then(|number| number.parse::<Slot>().ok()?.checked_sub(1));
+        let slot = slot.filter(|slot| *slot < self.state.parameters.len());
+        let slot = slot.ok_or_else(|| {
+            SqlError::syntax(format!("{name}: parameters are written as ?, or as $1, $2, …"))
+        })?;
+        let sql_type = self.state.parameters[slot].sql_type;
+        self.spend(self.setting.values.map_or(0, |values| values[slot].steps()))?;
+        Ok(match self.setting.values {
+            Some(values) if sql_type == SqlType::Unknown => Typed::literal(values[slot].clone()),
+            Some(values) => {
+                Typed::new(Expr::Literal(self.cast_literal(values[slot].clone(), sql_type)?), sql_type)
+            }
+            None => Typed::new(Expr::Slot(slot), sql_type),
+        })
+    }
+
+    /// A column of the nearest query that has one of that name; else a function that needs no parentheses.
+    pub(super) fn name(&mut self, table: Option<&ast::Ident>, name: &ast::Ident) -> Result<Typed> {
+        for depth in (0..self.scopes.len()).rev() {
+            let scope = &self.scopes[depth];
+            if let Some(field) = find_field(&scope.fields, table, name)? {
+                return Ok(field.typed());
+            }
+            let is_it = |(alias, _): &&(String, Typed)| alias.eq_ignore_ascii_case(&name.value);
+            if let Some((_, typed)) =
+                scope.aliases.iter().find(is_it).filter(|_| table.is_none() && depth + 1 == self.scopes.len())
+            {
+                return self.copy(&typed.clone());
+            }
+        }
+        if table.is_none()
+            && name.quote_style.is_none()
+            && let Some(typed) = self.word(&name.value.to_ascii_lowercase())?
+        {
+            return Ok(typed);
+        }
+        Err(self.no_column(table, name))
+    }
+
+    fn no_column(&self, table: Option<&ast::Ident>, name: &ast::Ident) -> SqlError {
+        let fields = self.scopes.iter().flat_map(|scope| &scope.fields);
+        let fields: Vec<&Field> = fields
+            .filter(|field| table.is_none_or(|table| field.table.eq_ignore_ascii_case(&table.value)))
+            .collect();
+        let hint = did_you_mean(&name.value, fields.iter().map(|field| field.name.as_str()));
+        let message = match (table, fields.first()) {
+            (Some(table), None) => {
+                return SqlError::new(
+                    ErrorKind::UnknownTable,
+                    format!("{} is no table that is read here", table.value),
+                );
+            }
+            (_, Some(first))
+                if !first.table.is_empty() && fields.iter().all(|field| field.table == first.table) =>
+            {
+                format!("{} has no column {}{hint}", first.table, name.value)
+            }
+            _ => format!("there is no column {}{hint}", name.value),
+        };
+        SqlError::new(ErrorKind::UnknownColumn, message)
+    }
+
+    /// The expression as one of that type. An open parameter takes the type; a literal is converted now.
+    pub(super) fn convert(&mut self, typed: Typed, to: SqlType) -> Result<Expr> {
+        let mut from = typed.sql_type;
+        if let Expr::Slot(slot) = typed.expr
+            && let Some(parameter) = self.state.parameters.get_mut(slot)
+        {
+            if parameter.sql_type == SqlType::Unknown {
+                parameter.sql_type = settled(to);
+            }
+            from = parameter.sql_type;
+        }
+        if is_same_datum(from, to) {
+            return Ok(typed.expr);
+        }
+        match typed.expr {
+            Expr::Literal(datum) => self.cast_literal(datum, to).map(Expr::Literal),
+            expr => Ok(Expr::Cast(Box::new(expr), to)),
+        }
+    }
+
+    fn cast_literal(&self, datum: Datum, to: SqlType) -> Result<Datum> {
+        self.spend(datum.bytes())?;
+        let datum = crate::cast(datum, to)?;
+        self.state.budget.hold(datum.bytes()).map(|()| datum)
+    }
+
+    /// The expressions as ones of one type, and that type. `verb` says what they are for.
+    pub(super) fn unify(&mut self, all: Vec<Typed>, verb: &str) -> Result<(Vec<Expr>, SqlType)> {
+        let common = settled(common_type(all.iter().map(|typed| typed.sql_type), verb)?);
+        let exprs = all.into_iter().map(|typed| self.convert(typed, common));
+        Ok((exprs.collect::<Result<_>>()?, common))
+    }
+
+    /// Lets an open parameter be called after a column.
+    pub(super) fn name_parameter(&mut self, typed: &Typed, column: &str) {
+        if let Expr::Slot(slot) = typed.expr
+            && let Some(parameter) = self.state.parameters.get_mut(slot)
+        {
+            parameter.column.get_or_insert_with(|| column.to_string());
+        }
+    }
+
+    /// A subquery that has one column.
+    pub(super) fn column_query(&mut self, query: &'a ast::Query) -> Result<(Node, Typed)> {
+        let Relation { node, fields } = self.query(query)?;
+        match &fields[..] {
+            [field] => Ok((node, field.typed())),
+            _ => Err(SqlError::syntax(format!(
+                "the subquery has {} columns, and stands for one",
+                fields.len()
+            ))),
+        }
+    }
+
+    pub(super) fn subquery(&mut self, node: Node, column: Option<Expr>) -> Result<Arc<Subquery>> {
+        let column = column.map(|expr| (self.slot(), expr));
+        let slot = column.as_ref().map(|(slot, _)| *slot);
+        let node = self.finish(node.project(Vec::from_iter(column)), slot.as_slice())?;
+        let outer = node.outer(self.state.parameters.len()).into_iter().collect();
+        Ok(Arc::new(Subquery { node, column: slot, outer, cache: self.cache() }))
+    }
+
+    pub(super) fn subquery_value(&mut self, usage: SubqueryUse, query: &'a ast::Query) -> Result<Typed> {
+        let (node, Typed { expr, sql_type, .. }) = self.column_query(query)?;
+        if usage == SubqueryUse::Array && sql_type.element().is_some() {
+            return Err(SqlError::unsupported("an array of arrays"));
+        }
+        let sql_type = if usage == SubqueryUse::Array { sql_type.array() } else { sql_type };
+        Ok(Typed::new(Expr::Subquery(usage, self.subquery(node, Some(expr))?), sql_type))
+    }
+}
+
+/// The one field of that name. Names are found in any case; of several, the one that is written so counts.
+pub(super) fn find_field<'f>(
+    fields: &'f [Field],
+    table: Option<&ast::Ident>,
+    name: &ast::Ident,
+) -> Result<Option<&'f Field>> {
+    let is_of_table = |field: &Field| {
+        table.map_or(!field.is_replaced, |table| field.table.eq_ignore_ascii_case(&table.value))
+    };
+    let mut found: Vec<&Field> = fields
+        .iter()
+        .filter(|field| field.name.eq_ignore_ascii_case(&name.value) && is_of_table(field))
+        .collect();
+    if found.iter().any(|field| field.name == name.value) {
+        found.retain(|field| field.name == name.value);
+    }
+    match found[..] {
+        [first, second, ..] if first.slot != second.slot => Err(SqlError::new(
+            ErrorKind::UnknownColumn,
+            format!("{} is ambiguous: write {}.{0} or {}.{0}", name.value, first.table, second.table),
+        )),
+        _ => Ok(found.first().copied()),
+    }
+}
+
+pub(super) fn common_type(mut types: impl Iterator<Item = SqlType>, verb: &str) -> Result<SqlType> {
+    types.try_fold(SqlType::Unknown, |common, next| {
+        common.common(next).ok_or_else(|| type_error(format!("can't {verb} {common} with {next}")))
+    })
+}
+
+/// Whether each datum of the one type is one of the other, as it is.
+fn is_same_datum(from: SqlType, to: SqlType) -> bool {
+    match (from, to) {
+        (SqlType::Array(from), SqlType::Array(to)) => is_same_datum(*from, *to),
+        (_, SqlType::Unknown) | (SqlType::Unknown, SqlType::Text) | (SqlType::Date, SqlType::Timestamp) => {
+            true
+        }
+        _ => from == to || from.is_integer() && to.is_integer() && from < to,
+    }
+}
+
+/// A number with an exponent is a FLOAT, one with a point a DECIMAL if it fits.
+fn number_of(digits: &str) -> Result<Datum> {
+    let datum = number::value_of(digits).as_ref().map(Datum::from);
+    let datum =
+        datum.ok_or_else(|| SqlError::value(format!("{digits:.40} is beyond every type of numbers")))?;
+    match datum {
+        _ if digits.contains(['e', 'E']) => crate::cast(Datum::text(digits), SqlType::Float),
+        Datum::Integer(_) if digits.contains('.') => crate::cast(datum, SqlType::Decimal),
+        _ => Ok(datum),
+    }
+}
+
+/// Computes now what reads nothing but literals. What fails is left for when it is asked for, which may be
+/// never.
+fn folded(typed: Typed, budget: &PlanBudget) -> Result<Typed> {
+    let is_small = |datum: &Datum| datum.bytes() <= FOLDED_BYTES_MAX;
+    let is_constant =
+        matches!(typed.expr, Expr::Arithmetic(..) | Expr::Cast(..) | Expr::Call(..) | Expr::Array(_))
+            && typed
+                .expr
+                .operands()
+                .iter()
+                .all(|operand| matches!(operand, Expr::Literal(datum) if is_small(datum)));
+    match is_constant.then(|| constant(&typed.expr, budget)).transpose()?.flatten().filter(is_small) {
+        Some(datum) => budget.hold(datum.bytes()).map(|()| Typed { expr: Expr::Literal(datum), ..typed }),
+        None => Ok(typed),
+    }
+}
+
+/// Where an expression begins, as far as its tree says. The parser's own way to that recurses over all of it.
+pub(super) fn start_of(mut expr: &ast::Expr) -> Span {
+    use ast::Expr as E;
+    loop {
+        expr = match expr {
+            E::Identifier(name) => return name.span,
+            E::CompoundIdentifier(names) => return names[0].span,
+            E::Value(value) => return value.span,
+            E::TypedString(text) => return text.value.span,
+            E::Case { case_token, .. } => return case_token.0.span,
+            E::Function(function) => {
+                return function
+                    .name
+                    .0
+                    .iter()
+                    .find_map(|part| part.as_ident())
+                    .map_or(Span::empty(), |name| name.span);
+            }
+            E::BinaryOp { left: first, .. }
+            | E::AnyOp { left: first, .. }
+            | E::AllOp { left: first, .. }
+            | E::Nested(first)
+            | E::UnaryOp { expr: first, .. }
+            | E::Cast { expr: first, .. }
+            | E::InList { expr: first, .. }
+            | E::InSubquery { expr: first, .. }
+            | E::Between { expr: first, .. }
+            | E::Like { expr: first, .. }
+            | E::Extract { expr: first, .. }
+            | E::Substring { expr: first, .. } => first,
+            _ => return Span::empty(),
+        };
+    }
+}

@@ -1,0 +1,341 @@
+//! INSERT, UPSERT, UPDATE, DELETE and TRUNCATE. What is written out is checked against its column here,
+//! before any row is looked at. It never knows a store.
+
+use super::{Planner, Relation, Typed, expression::start_of, split_name};
+use crate::{
+    Constraint, Datum, ErrorKind, SqlError, SqlType, Verb, Write,
+    error::Result,
+    expression::{Expr, Slots},
+    plan::Node,
+    script::Syntax,
+    write::{Action, Change, Insert},
+};
+use sqlparser::ast::{self, SetExpr, TableFactor};
+use tollgate_schema::{
+    catalog::{ColumnDef, TableDef, TableId, TableKind},
+    suggest::did_you_mean,
+    value::convert,
+};
+
+/// What UPDATE, DELETE and TRUNCATE say.
+#[derive(Default)]
+struct ChangeSyntax<'a> {
+    assignments: &'a [ast::Assignment],
+    selection: Option<&'a ast::Expr>,
+    order: &'a [ast::OrderByExpr],
+    limit: Option<&'a ast::Expr>,
+}
+
+fn expected(form: &str) -> SqlError {
+    SqlError::new(ErrorKind::Unsupported, format!("expected {form}"))
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn write(&mut self, syntax: &'a Syntax) -> Result<Write> {
+        let (table, verb, action) = match &syntax.tree {
+            ast::Statement::Insert(insert) => self.insert(insert, syntax.is_upsert)?,
+            ast::Statement::Update {
+                table,
+                assignments,
+                from: None,
+                selection,
+                returning: None,
+                or: None,
+                limit: None,
+            } => {
+                let syntax =
+                    ChangeSyntax { assignments, selection: selection.as_ref(), ..ChangeSyntax::default() };
+                self.change(Verb::Update, target(table)?, &syntax)?
+            }
+            ast::Statement::Update { .. } => {
+                return Err(expected("UPDATE table SET column = value, … [WHERE condition]"));
+            }
+            ast::Statement::Delete(ast::Delete {
+                tables,
+                from: ast::FromTable::WithFromKeyword(from),
+                using: None,
+                selection,
+                returning: None,
+                order_by: order,
+                limit,
+            }) if tables.is_empty() && from.len() == 1 => {
+                let syntax = ChangeSyntax {
+                    assignments: &[],
+                    selection: selection.as_ref(),
+                    order,
+                    limit: limit.as_ref(),
+                };
+                self.change(Verb::Delete, target(&from[0])?, &syntax)?
+            }
+            ast::Statement::Truncate {
+                table_names, partitions: None, identity: None, cascade: None, ..
+            } if table_names.len() == 1 => {
+                self.change(Verb::Truncate, (&table_names[0].name, None), &ChangeSyntax::default())?
+            }
+            ast::Statement::Truncate { .. } => return Err(expected("TRUNCATE TABLE table")),
+            _ => return Err(expected("DELETE FROM table [WHERE condition] [[ORDER BY …] LIMIT rows]")),
+        };
+        Ok(Write { table, verb, action, frame: self.state.frame })
+    }
+
+    /// A table whose rows may be written.
+    fn written_table(&self, name: &ast::ObjectName, verb: Verb) -> Result<(TableId, &'a TableDef)> {
+        let (catalog, last) = (self.setting.catalog, split_name(name)?.1);
+        if let Some(view) = catalog.query_view(&last.value) {
+            return Err(SqlError::syntax(format!("{} is a view: change the rows of its tables", view.name))
+                .at(last.span));
+        }
+        let id = self.find_table(name)?;
+        let table = catalog.table(id);
+        let reason = match &table.kind {
+            TableKind::View(_)
+                if matches!(verb, Verb::Delete | Verb::Truncate) && catalog.has_deletable_groups(id) =>
+            {
+                return Ok((id, table));
+            }
+            TableKind::View(view) if catalog.table(view.source).is_stream() => {
+                let stream = &catalog.table(view.source).name;
+                format!(
+                    "is a view: append rows to {stream}. Its rows can only be deleted, and only if it groups by the \
+                     partitioning column and has no COUNT(DISTINCT)"
+                )
+            }
+            TableKind::View(view) => {
+                format!("is a view: change the rows of {}", catalog.table(view.source).name)
+            }
+            _ if verb == Verb::Upsert && table.primary_key.is_none() => {
+                "has no primary key to upsert by".to_string()
+            }
+            TableKind::Stream { .. } if verb != Verb::Insert => {
+                "is a stream: its rows stay as they are, until the oldest go by themselves".to_string()
+            }
+            _ => return Ok((id, table)),
+        };
+        Err(SqlError::syntax(format!("{} {reason}", table.name)).at(last.span))
+    }
+
+    fn insert(&mut self, insert: &'a ast::Insert, is_upsert: bool) -> Result<(TableId, Verb, Action)> {
+        let form = "INSERT INTO table [(columns)] and VALUES or a query; UPSERT changes a row that is there";
+        let ast::Insert {
+            or: None,
+            ignore: false,
+            table: ast::TableObject::TableName(name),
+            overwrite: false,
+            source: Some(source),
+            partitioned: None,
+            on: None,
+            returning: None,
+            replace_into: false,
+            columns,
+            ..
+        } = insert
+        else {
+            return Err(expected(form));
+        };
+        let verb = if is_upsert { Verb::Upsert } else { Verb::Insert };
+        let (id, table) = self.written_table(name, verb)?;
+        let mut targets = columns_of(table, columns.iter(), "named")?;
+        if columns.is_empty() {
+            targets = (0..table.visible().len()).collect();
+        }
+        let others: Vec<usize> =
+            (0..table.visible().len()).filter(|column| !targets.contains(column)).collect();
+        let key = table.primary_key.iter().flat_map(|key| &key.columns);
+        if let Some(column) = key.filter(|_| is_upsert).find(|column| others.contains(column)) {
+            return Err(SqlError::syntax(format!(
+                "UPSERT must specify a value for primary key \"{}\"",
+                table.columns[*column].name
+            )));
+        }
+        let mut cells: Vec<Expr> = table.visible().iter().map(default_of).collect();
+        let default_bytes = |cell: &Expr| if let Expr::Literal(datum) = cell { datum.bytes() } else { 0 };
+        self.state.budget.hold(cells.iter().map(default_bytes).sum())?;
+        // Whether an UPSERT lacks a value shows when its row is looked for.
+        if let Some(column) = others
+            .iter()
+            .find(|column| !is_upsert && cells[**column] == Expr::NULL && !table.columns[**column].nullable)
+        {
+            return Err(not_null(table, &table.columns[*column]));
+        }
+        let (node, values) = match (&*source.body, &source.with, &source.order_by, &source.limit_clause) {
+            (SetExpr::Values(values), None, None, None) => {
+                self.inserted_values(&values.rows, table, &targets)?
+            }
+            _ => self.inserted_query(source, table, &targets)?,
+        };
+        let mut needed = Slots::new();
+        for (column, value) in targets.into_iter().zip(values) {
+            value.add_slots(&mut needed);
+            cells[column] = value;
+        }
+        let source = self.finish(node, &Vec::from_iter(needed))?;
+        Ok((
+            id,
+            verb,
+            Action::Insert(Insert { source, cells, kept: if is_upsert { others } else { Vec::new() } }),
+        ))
+    }
+
+    fn inserted_values(
+        &mut self,
+        written: &'a [Vec<ast::Expr>],
+        table: &TableDef,
+        targets: &[usize],
+    ) -> Result<(Node, Vec<Expr>)> {
+        let mut rows = Vec::new();
+        for row in written {
+            check_count(table, targets, row.len())
+                .map_err(|error| row.iter().fold(error, |error, cell| error.at(start_of(cell))))?;
+            let cells = row.iter().zip(targets).map(|(cell, column)| (cell, &table.columns[*column]));
+            rows.push(self.within(Vec::new(), |planner| {
+                cells.map(|(cell, column)| planner.cell(cell, table, column)).collect()
+            })?);
+        }
+        let slots: Vec<_> = targets.iter().map(|_| self.slot()).collect();
+        let values = slots.iter().copied().map(Expr::Slot).collect();
+        Ok((Node::Values { rows, slots }, values))
+    }
+
+    fn inserted_query(
+        &mut self,
+        query: &'a ast::Query,
+        table: &TableDef,
+        targets: &[usize],
+    ) -> Result<(Node, Vec<Expr>)> {
+        self.wanted = targets.iter().map(|column| table.columns[*column].column_type.into()).collect();
+        let Relation { node, fields } = self.query(query)?;
+        check_count(table, targets, fields.len())?;
+        let values = fields
+            .iter()
+            .zip(targets)
+            .map(|(field, column)| self.assigned(field.typed(), table, &table.columns[*column]));
+        Ok((node, values.collect::<Result<_>>()?))
+    }
+
+    /// What is written to a column, or the word DEFAULT.
+    fn cell(&mut self, expr: &'a ast::Expr, table: &TableDef, column: &ColumnDef) -> Result<Expr> {
+        let typed = match expr {
+            ast::Expr::Identifier(word)
+                if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("DEFAULT") =>
+            {
+                Typed::new(default_of(column), column.column_type.into())
+            }
+            _ => self.expr(expr)?,
+        };
+        self.assigned(typed, table, column).map_err(|error| error.at(start_of(expr)))
+    }
+
+    /// A number that is computed loses its fraction in a column of integers; one that is written out must
+    /// have none.
+    fn assigned(&mut self, typed: Typed, table: &TableDef, column: &ColumnDef) -> Result<Expr> {
+        let (to, from) = (SqlType::from(column.column_type), typed.sql_type);
+        let in_column =
+            |error: SqlError| SqlError { message: format!("{}: {}", column.name, error.message), ..error };
+        self.name_parameter(&typed, &column.name);
+        let is_cast = from == SqlType::Unknown
+            || from > SqlType::BigInt && from.is_number() && !matches!(typed.expr, Expr::Literal(_));
+        match if is_cast { self.convert(typed, to).map_err(in_column)? } else { typed.expr } {
+            Expr::Literal(Datum::Null) if !column.nullable => Err(not_null(table, column)),
+            Expr::Literal(datum) => {
+                self.state.budget.hold(datum.bytes() - size_of::<Datum>())?;
+                let value = convert(&datum.to_value(), column.column_type)
+                    .map_err(|error| in_column(error.into()))?;
+                Ok(Expr::Literal(Datum::from(&value)))
+            }
+            expr => Ok(expr),
+        }
+    }
+
+    fn change(
+        &mut self,
+        verb: Verb,
+        (name, alias): (&ast::ObjectName, Option<&ast::TableAlias>),
+        syntax: &ChangeSyntax<'a>,
+    ) -> Result<(TableId, Verb, Action)> {
+        let (id, table) = self.written_table(name, verb)?;
+        let (mut scan, fields) = self.scan(id);
+        let fields = self.aliased(Relation { node: Node::unit(), fields }, alias)?.fields;
+        let target = |assignment: &'a ast::Assignment| match &assignment.target {
+            ast::AssignmentTarget::ColumnName(name) => Ok(split_name(name)?.1),
+            ast::AssignmentTarget::Tuple(_) => Err(expected("one column before each =")),
+        };
+        let columns =
+            columns_of(table, syntax.assignments.iter().map(target).collect::<Result<Vec<_>>>()?, "set")?;
+        if let (Some(key), None) = (syntax.order.first(), syntax.limit) {
+            return Err(expected("LIMIT with ORDER BY: without it all rows go, in whatever order")
+                .at(start_of(&key.expr)));
+        }
+        let (assignments, conditions, order) = self.within(fields, |planner| {
+            let assigned = |(assignment, column): (&'a ast::Assignment, usize)| {
+                Ok((column, planner.cell(&assignment.value, table, &table.columns[column])?))
+            };
+            let assignments =
+                syntax.assignments.iter().zip(columns).map(assigned).collect::<Result<Vec<_>>>()?;
+            Ok((assignments, planner.conditions(syntax.selection)?, planner.sort_keys(syntax.order)?))
+        })?;
+        self.optimizer().plan_scan(&mut scan, conditions);
+        let mut needed = Slots::new();
+        assignments
+            .iter()
+            .map(|(_, value)| value)
+            .chain(order.iter().map(|key| &key.expr))
+            .for_each(|expr| expr.add_slots(&mut needed));
+        scan.choose_columns(&needed);
+        let (limit, is_of_view) = (self.count(syntax.limit)?, table.is_view());
+        let mut change = Change { scan, assignments, order, limit, is_of_view, is_in_place: false };
+        change.is_in_place = change.sets_numbers_by_key(table);
+        Ok((id, verb, Action::Change(Box::new(change))))
+    }
+}
+
+fn target(item: &ast::TableWithJoins) -> Result<(&ast::ObjectName, Option<&ast::TableAlias>)> {
+    match &item.relation {
+        TableFactor::Table { name, alias, args: None, sample: None, .. } if item.joins.is_empty() => {
+            Ok((name, alias.as_ref()))
+        }
+        _ => Err(expected("the name of one table; conditions may read others, by subqueries")),
+    }
+}
+
+/// The positions of the columns that are `named` or `set`.
+fn columns_of<'n>(
+    table: &TableDef,
+    names: impl IntoIterator<Item = &'n ast::Ident>,
+    participle: &str,
+) -> Result<Vec<usize>> {
+    let mut columns = Vec::new();
+    for name in names {
+        let Some(column) = table.column(&name.value).filter(|column| !table.columns[*column].hidden) else {
+            let hint = did_you_mean(&name.value, table.visible().iter().map(|column| column.name.as_str()));
+            return Err(SqlError::new(
+                ErrorKind::UnknownColumn,
+                format!("{} has no column {}{hint}", table.name, name.value),
+            )
+            .at(name.span));
+        };
+        if columns.contains(&column) {
+            return Err(SqlError::syntax(format!("{} is {participle} twice", table.columns[column].name))
+                .at(name.span));
+        }
+        columns.push(column);
+    }
+    Ok(columns)
+}
+
+fn check_count(table: &TableDef, targets: &[usize], found: usize) -> Result<()> {
+    if found == targets.len() {
+        return Ok(());
+    }
+    Err(SqlError::syntax(format!("expected {} values for {}, found {found}", targets.len(), table.name)))
+}
+
+fn default_of(column: &ColumnDef) -> Expr {
+    if column.default_now { Expr::Now } else { Expr::Literal(Datum::from(&column.default)) }
+}
+
+fn not_null(table: &TableDef, column: &ColumnDef) -> SqlError {
+    SqlError::new(
+        ErrorKind::Constraint(Constraint::NotNull),
+        format!("{}.{} is NOT NULL", table.name, column.name),
+    )
+}

@@ -1,0 +1,300 @@
+//! The text scripts in `crates/sql/scripts`: statements, each with its answer below it. Every statement runs on one
+//! partition and on four, and every query with indexes and on frozen views; all must answer the same.
+//! `UPDATE_EXPECT=1` writes the answers into the scripts, where they are then read with care.
+//!
+//! A statement ends with the line that ends with a semicolon. The lines of its answer begin with `>`.
+//! `-- with VALUES` gives the next statement parameters, `-- as PostgreSQL` lets the rest of the script have
+//! those conventions, and `-- masked` lets it see no personal values.
+
+mod bounds;
+mod masking;
+mod model;
+mod views;
+
+use crate::*;
+use std::{fmt::Write as _, path::Path, sync::Arc};
+use tollgate_schema::{catalog::Catalog, ddl, ring::Ring};
+use tollgate_storage::{HistorySlice, ReadSnapshot, Scope, SliceCursor, Store};
+
+/// 2024-05-06 07:08:09.
+const NOW_US: i64 = 1_714_979_289_000_000;
+
+pub(crate) fn environment<'a>(
+    ring: &'a Ring,
+    watch: &'a mut dyn FnMut(Usage) -> Result<(), SqlError>,
+) -> Environment<'a> {
+    Environment { parameters: &[], now_us: NOW_US, ring: Some(ring), memory_bytes: 4 << 20, watch }
+}
+
+struct Database {
+    catalog: Arc<Catalog>,
+    ring: Arc<Ring>,
+    stores: Vec<Store>,
+    conventions: Conventions,
+    masks_personal: bool,
+}
+
+impl Database {
+    fn new(schema: &str, partitions: u16) -> Database {
+        let (catalog, ring) = (Arc::new(ddl::parse(schema).unwrap()), Arc::new(Ring::new(partitions)));
+        let mut stores: Vec<Store> = (0..partitions).map(|_| Store::new(catalog.clone())).collect();
+        stores.iter_mut().zip(0..).for_each(|(store, partition)| store.set_home(ring.clone(), partition));
+        Database { catalog, ring, stores, conventions: Conventions::VoltDb, masks_personal: false }
+    }
+
+    /// The lines of the answer. Rows are sorted unless the text orders them.
+    fn run(&mut self, text: &str, values: &[Datum]) -> Result<Vec<String>, SqlError> {
+        let script = Script::parse(text, &Default::default())?.ok_or_else(|| SqlError::value("DDL"))?;
+        let catalog = self.catalog.clone();
+        let (conventions, masks_personal) = (self.conventions, self.masks_personal);
+        let setting =
+            PlanContext { conventions, masks_personal, values: Some(values), ..PlanContext::new(&catalog) };
+        let without_indexes = plan(&script, &PlanContext { has_indexes: false, ..setting })?.statements;
+        let mut lines = Vec::new();
+        for pair in plan(&script, &setting)?.statements.into_iter().zip(without_indexes) {
+            match pair {
+                (Statement::Query(query), Statement::Query(walking)) => {
+                    let show = |answer| shown(answer, is_ordered(text) || query.explanation().is_some());
+                    let answer = self.ask(&query, false).map(show);
+                    assert!(
+                        query.explanation().is_some() || answer == self.ask(&walking, true).map(show),
+                        "{text}"
+                    );
+                    lines.extend(answer?);
+                }
+                (Statement::Write(write), _) => {
+                    lines.push(format!("{} {}", write.verb(), self.write(write)?))
+                }
+                _ => unreachable!("it is the same statement"),
+            }
+        }
+        Ok(lines)
+    }
+
+    /// Sees only the partitions that the query says it needs.
+    fn ask(&mut self, query: &Query, is_frozen: bool) -> Result<ResultSet, SqlError> {
+        let needed = match query.reach(&self.ring) {
+            PartitionScope::None => 0..0,
+            PartitionScope::Any => self.stores.len() - 1..self.stores.len(),
+            PartitionScope::One(partition) => partition.into()..usize::from(partition) + 1,
+            PartitionScope::All => 0..self.stores.len(),
+        };
+        let stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
+        let views: Vec<ReadSnapshot> = stores.iter().map(|store| store.freeze()).collect();
+        let views: Vec<&ReadSnapshot> = views.iter().collect();
+        let partitions = if is_frozen { Partitions::Frozen(&views) } else { Partitions::Stores(&stores) };
+        let ask =
+            |partitions| query.answer(partitions, &mut environment(&self.ring, &mut impatience()), 1_000);
+        let answer = ask(partitions);
+        if query.is_partitionwise() {
+            assert_eq!(ask(Partitions::InTurn(&stores)), answer, "it is the same with one view at a time");
+        }
+        answer
+    }
+
+    fn write(&mut self, write: Write) -> Result<u64, SqlError> {
+        let mut transaction = Transaction::new(vec![write], &self.catalog, &self.ring);
+        let (needed, scope) = match transaction.home() {
+            Some(partition) => (partition.into()..usize::from(partition) + 1, Scope::One),
+            None => (0..self.stores.len(), Scope::All),
+        };
+        let mut stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
+        let marks: Vec<_> = stores.iter().map(|store| store.mark()).collect();
+        stores.iter_mut().for_each(|store| store.guard(scope));
+        let counts = transaction.run(&mut stores, &mut environment(&self.ring, &mut impatience()));
+        for (store, mark) in stores.iter_mut().zip(marks) {
+            assert_eq!(store.unguard(), None, "each row is where it belongs");
+            if counts.is_err() {
+                store.rollback_to(mark);
+            }
+        }
+        Ok(counts?[0])
+    }
+}
+
+impl SnapshotSource for Vec<&mut Store> {
+    fn catalog(&self) -> &Catalog {
+        self[0].catalog()
+    }
+
+    fn partitions(&self) -> usize {
+        self.len()
+    }
+
+    fn freeze(&self, partition: usize) -> Result<ReadSnapshot, SqlError> {
+        Ok(self[partition].freeze())
+    }
+
+    fn slice_rows(&self) -> u64 {
+        1
+    }
+
+    fn freeze_slice(&self, partition: usize, place: SliceCursor) -> Result<HistorySlice, SqlError> {
+        Ok(self[partition].freeze_slice(&place).expect("nothing changes"))
+    }
+}
+
+/// Ends a statement after about 200,000 rows.
+fn impatience() -> impl FnMut(Usage) -> Result<(), SqlError> {
+    let mut rows = 0;
+    move |usage| {
+        rows += usage.rows;
+        if rows < 200 * 1_024 { Ok(()) } else { Err(SqlError::new(ErrorKind::Cancellation, "it was ended")) }
+    }
+}
+
+/// Whether an ORDER BY stands outside of all parentheses.
+fn is_ordered(text: &str) -> bool {
+    text.match_indices("ORDER BY")
+        .any(|(at, _)| text[..at].matches('(').count() == text[..at].matches(')').count())
+}
+
+fn shown(ResultSet { columns, rows }: ResultSet, is_ordered: bool) -> Vec<String> {
+    let mut rows = rows;
+    if !is_ordered {
+        rows.sort();
+    }
+    let heads: Vec<String> =
+        columns.iter().map(|column| format!("{} {}", column.name, column.sql_type)).collect();
+    let line = |row: Vec<Datum>| {
+        for (datum, column) in row.iter().zip(&columns) {
+            let as_declared = cast(datum.clone(), column.sql_type);
+            assert_eq!(as_declared.as_ref(), Ok(datum), "a value of {} is of its type", column.name);
+        }
+        row.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | ")
+    };
+    std::iter::once(heads.join(" | ")).chain(rows.into_iter().map(line)).collect()
+}
+
+/// The script with the answers that its statements have now. What stands before the line `-- end of schema`
+/// is DDL.
+fn answered(script: &str) -> String {
+    let (schema, statements) = script.split_once("-- end of schema\n").unwrap_or(("", script));
+    let mut databases = [1, 4].map(|partitions| Database::new(schema, partitions));
+    let (mut written, mut text, mut values) =
+        (script[..script.len() - statements.len()].to_string(), String::new(), Vec::new());
+    for line in statements.lines().filter(|line| !line.starts_with('>')) {
+        writeln!(written, "{line}").unwrap();
+        match line.strip_prefix("-- ") {
+            Some("as PostgreSQL") => {
+                databases.iter_mut().for_each(|database| database.conventions = Conventions::PostgreSql)
+            }
+            Some("masked") => databases.iter_mut().for_each(|database| database.masks_personal = true),
+            Some(comment) if comment.starts_with("with ") => values = literals(&comment["with ".len()..]),
+            None if !line.is_empty() => writeln!(text, "{line}").unwrap(),
+            _ => {}
+        }
+        if text.ends_with(";\n") {
+            let [one, four] = databases.each_mut().map(|database| database.run(&text, &values));
+            assert_eq!(one, four, "{text}");
+            for line in one.unwrap_or_else(|error| vec![format!("error: {error}")]) {
+                writeln!(written, "{}", format!("> {line}").trim_end()).unwrap();
+            }
+            (text, values) = (String::new(), Vec::new());
+        }
+    }
+    written
+}
+
+fn literals(text: &str) -> Vec<Datum> {
+    let (script, catalog) =
+        (Script::parse(&format!("SELECT {text}"), &Default::default()).unwrap().unwrap(), Catalog::default());
+    let Statement::Query(query) = plan(&script, &PlanContext::new(&catalog)).unwrap().statements.remove(0)
+    else {
+        panic!("{text}")
+    };
+    query
+        .answer(Partitions::Frozen(&[]), &mut environment(&Ring::new(1), &mut |_| Ok(())), 1)
+        .unwrap()
+        .rows
+        .remove(0)
+}
+
+#[test]
+fn the_scripts_have_their_answers() {
+    let paths = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts")).unwrap();
+    let paths: Vec<_> = paths.map(|entry| entry.unwrap().path()).collect();
+    assert!(paths.len() >= 5, "the scripts are there");
+    for path in paths {
+        expect_test::expect_file![&path].assert_eq(&answered(&std::fs::read_to_string(&path).unwrap()));
+    }
+}
+
+#[test]
+fn open_parameters_take_their_types_and_names_from_where_they_stand() {
+    let catalog =
+        ddl::parse("CREATE TABLE t (id INTEGER, at TIMESTAMP, name VARCHAR(5), worth DECIMAL)").unwrap();
+    let check = |text: &str, expected: &str| {
+        let parameters =
+            plan(&Script::parse(text, &Default::default()).unwrap().unwrap(), &PlanContext::new(&catalog))
+                .unwrap()
+                .parameters;
+        let shown = |parameter: &Parameter| {
+            format!("{} {}", parameter.column.as_deref().unwrap_or("-"), parameter.sql_type)
+        };
+        assert_eq!(parameters.iter().map(shown).collect::<Vec<_>>().join(", "), expected, "{text}");
+    };
+    check(
+        "SELECT ? FROM t WHERE ? = id AND at > DATEADD(HOUR, ?, ?) LIMIT ?",
+        "- VARCHAR, ID INTEGER, - BIGINT, - TIMESTAMP, rows BIGINT",
+    );
+    check("UPDATE t SET worth = worth - ?, name = ? WHERE id IN ?", "- DECIMAL, NAME VARCHAR, - INTEGER[]");
+    check("SELECT DATE_TRUNC($1, at) FROM t", "- VARCHAR");
+    check("INSERT INTO t (at, id) VALUES ($2, $1); DELETE FROM t WHERE id = $1", "ID INTEGER, AT TIMESTAMP");
+    check(
+        "INSERT INTO t (id, worth) SELECT ?, CAST(? AS FLOAT) FROM t WHERE name LIKE ?",
+        "- INTEGER, - FLOAT, - VARCHAR",
+    );
+}
+
+#[test]
+fn walks_go_partition_by_partition_and_make_subtotals_where_they_can() {
+    let script = include_str!("../../scripts/summaries.sql");
+    let catalog = ddl::parse(script.split_once("-- end of schema").unwrap().0).unwrap();
+    let ways = |text: &str| {
+        let script = Script::parse(&format!("EXPLAIN {text}"), &Default::default()).unwrap().unwrap();
+        let mut plans =
+            plan(&script, &PlanContext { has_indexes: false, ..PlanContext::new(&catalog) }).unwrap();
+        let Statement::Query(query) = plans.statements.remove(0) else { panic!("{text}") };
+        let mut lines = query.explanation().unwrap().rows.iter();
+        (query.is_partitionwise(), lines.any(|line| line[0].as_str().ends_with("with subtotals")))
+    };
+    assert_eq!(
+        ways("SELECT gate, kind, AVG(cents) FROM taps WHERE at > '2020-01-01' GROUP BY 1, 2"),
+        (true, true)
+    );
+    assert_eq!(
+        ways(
+            "SELECT tariff, line, COUNT(*) FROM taps NATURAL JOIN cards NATURAL JOIN stations GROUP BY 1, 2"
+        ),
+        (true, true)
+    );
+    assert_eq!(ways("SELECT SUM(friend) FROM taps JOIN cards USING (card)"), (true, false));
+    assert_eq!(ways("SELECT TRUNCATE(HOUR, at), COUNT(*) FROM taps GROUP BY 1"), (true, true));
+    assert_eq!(
+        ways("SELECT FLOOR(EXTRACT(EPOCH FROM at) / 90) * 90, COUNT(*) FROM taps GROUP BY 1"),
+        (true, true)
+    );
+    assert_eq!(ways("SELECT TRUNCATE(HOUR, at), COUNT(DISTINCT at) FROM taps GROUP BY 1"), (true, false));
+    assert_eq!(ways("SELECT COUNT(*) FROM taps JOIN cards ON friend = taps.card"), (false, true));
+    assert_eq!(ways("SELECT COUNT(*) FROM taps WHERE card IN (SELECT friend FROM cards)"), (false, true));
+    assert_eq!(ways("SELECT card FROM taps UNION SELECT card FROM cards"), (false, false));
+}
+
+#[test]
+fn deleted_groups_come_back_by_a_rollback_and_are_gone_on_a_replica() {
+    let schema = "CREATE STREAM moves PARTITION ON COLUMN who (who VARCHAR(9) NOT NULL, cents INTEGER);
+        CREATE VIEW sums AS SELECT who, COUNT(*) AS n, SUM(cents) AS cents, MIN(cents) AS least FROM moves GROUP BY who";
+    let [mut leader, mut replica] = [(); 2].map(|()| Database::new(schema, 1));
+    let sums = |database: &mut Database| database.run("SELECT * FROM sums", &[]).unwrap()[1..].join(", ");
+    leader.run("INSERT INTO moves VALUES ('ann', 5), ('bob', 7), ('ann', 3)", &[]).unwrap();
+    let (before, mark) = (sums(&mut leader), leader.stores[0].mark());
+    let changes = "INSERT INTO moves VALUES ('ann', 1); DELETE FROM sums WHERE who = 'ann';
+        INSERT INTO moves VALUES ('cy', 2), ('ann', 9); DELETE FROM sums WHERE cents = 7";
+    leader.run(changes, &[]).unwrap();
+    leader.stores[0].rollback_to(mark);
+    assert_eq!(sums(&mut leader), before);
+    leader.run(changes, &[]).unwrap();
+    replica.stores[0].apply(&leader.stores[0].take_effects()).unwrap();
+    assert_eq!([&mut leader, &mut replica].map(sums), ["ann | 1 | 9 | 9, cy | 1 | 2 | 2"; 2]);
+}

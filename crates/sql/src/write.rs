@@ -1,0 +1,501 @@
+//! A planned statement that writes. It finds all of its rows first and changes them afterwards, so it never
+//! sees what it has written itself. It never knows how a transaction is undone: after an error, its caller
+//! has to.
+
+use crate::{
+    Constraint, Datum, Environment, ErrorKind, PartitionScope, Partitions, SqlError, Usage,
+    error::Result,
+    execute::{Context, Flow, Frame, scan::StoredRow, sort},
+    expression::Expr,
+    limits::{CHANGED_BYTES_MAX, CHANGED_ROWS_MAX},
+    plan::{Load, Node, Path, Placement, Scan, SortKey, visit_scans, visit_scans_in},
+};
+use smallvec::SmallVec;
+use std::{collections::BTreeSet, fmt};
+use tollgate_schema::{
+    catalog::{Catalog, TableDef, TableId},
+    record::{RowError, decode_row, encode_row},
+    ring::Ring,
+    row::{self, RowBuf, RowRef},
+    types::Type,
+    value::Value,
+};
+use tollgate_storage::{
+    RowId, Store, WriteError,
+    dynamic::{self, DynamicError, RowChange},
+};
+
+/// A statement that writes, ready to run any number of times.
+#[derive(Debug)]
+pub struct Write {
+    pub(crate) table: TableId,
+    pub(crate) verb: Verb,
+    pub(crate) action: Action,
+    pub(crate) frame: Frame,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verb {
+    Insert,
+    Upsert,
+    Update,
+    Delete,
+    Truncate,
+}
+
+impl fmt::Display for Verb {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_uppercase())
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum Action {
+    Insert(Insert),
+    Change(Box<Change>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Insert {
+    pub(crate) source: Node,
+    /// One for each column that clients know, of a row of the source.
+    pub(crate) cells: Vec<Expr>,
+    /// The columns that an UPSERT does not name: a row that is there keeps what it has in them.
+    pub(crate) kept: Vec<usize>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Change {
+    pub(crate) scan: Scan,
+    /// Columns and their new values. Without any, the rows are deleted.
+    pub(crate) assignments: Vec<(usize, Expr)>,
+    pub(crate) order: Vec<SortKey>,
+    pub(crate) limit: Expr,
+    /// It deletes groups of a view over a stream.
+    pub(crate) is_of_view: bool,
+    /// See [`Change::sets_numbers_by_key`].
+    pub(crate) is_in_place: bool,
+}
+
+/// A row that is to be changed.
+pub(crate) struct FoundRow {
+    /// The position of its partition among those that the statement sees.
+    pub(crate) partition: usize,
+    id: Option<RowId>,
+    /// What it is ordered by.
+    order: Vec<Datum>,
+    change: RowChange,
+}
+
+impl FoundRow {
+    pub(crate) fn bytes(&self) -> usize {
+        let of = |row: &RowBuf| row.fixed.len() + row.tail.len();
+        // A short sort key does not reduce the number of rows that may change.
+        let key = crate::datum::bytes_of(&self.order).saturating_sub(Datum::SMALL_BYTES_MAX);
+        of(&self.change.old) + self.change.new.as_ref().map_or(0, of) + key
+    }
+}
+
+/// How much the statements of one transaction have changed so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ChangeSize {
+    pub(crate) rows: usize,
+    pub(crate) bytes: usize,
+}
+
+/// Rows beyond a LIMIT that are gathered before the worst of them are dropped.
+const SURPLUS_ROWS: usize = 1_000;
+
+impl Write {
+    /// The table that it writes.
+    pub fn table(&self) -> TableId {
+        self.table
+    }
+
+    pub fn verb(&self) -> Verb {
+        self.verb
+    }
+
+    /// Shows the scans that it reads by: those of its query, or its own and those of its subqueries.
+    pub(crate) fn visit_scans<'w>(&'w self, visit: &mut dyn FnMut(&'w Scan)) {
+        match &self.action {
+            Action::Insert(insert) => visit_scans(&insert.source, visit),
+            Action::Change(change) => {
+                visit(&change.scan);
+                change.expressions().for_each(|expr| visit_scans_in(expr, visit));
+            }
+        }
+    }
+
+    /// The tables, streams and stored views that it reads; UPDATE and DELETE read their own.
+    pub fn tables(&self) -> BTreeSet<TableId> {
+        let mut tables = BTreeSet::new();
+        self.visit_scans(&mut |scan| _ = tables.insert(scan.table));
+        tables
+    }
+
+    pub fn reach(&self, catalog: &Catalog, ring: &Ring) -> PartitionScope {
+        let mut reach = match (&self.action, catalog.table(self.table).partition_column) {
+            _ if catalog.is_replicated(self.table) => PartitionScope::All,
+            (Action::Insert(insert), Some(column)) => insert.reach(column, ring),
+            _ => PartitionScope::Any,
+        };
+        self.visit_scans(&mut |scan| reach = reach.and(PartitionScope::of_scan(scan, ring)));
+        reach
+    }
+
+    /// Carries it out in one partition, or in all of them in the order of their numbers, and answers how many
+    /// rows it changed. The stores have the catalogue that it was planned for.
+    #[inline]
+    pub fn run(
+        &self,
+        stores: &mut [&mut Store],
+        environment: &mut Environment<'_>,
+        size: &mut ChangeSize,
+    ) -> Result<u64> {
+        match &self.action {
+            Action::Insert(insert) => self.insert(insert, stores, environment, size),
+            Action::Change(change) => {
+                if change.is_in_place
+                    && let [store] = stores
+                    && let Some(rows) = self.update_in_place(change, store, environment, size)?
+                {
+                    return Ok(rows);
+                }
+                let rows = self.find(change, stores, environment)?;
+                self.apply(rows, stores, size)
+            }
+        }
+    }
+
+    fn insert(
+        &self,
+        insert: &Insert,
+        stores: &mut [&mut Store],
+        environment: &mut Environment<'_>,
+        size: &mut ChangeSize,
+    ) -> Result<u64> {
+        let (ring, now_us) = (environment.ring.filter(|_| stores.len() > 1), environment.now_us);
+        let (catalog, mut values) = (stores[0].catalog(), Vec::with_capacity(insert.cells.len()));
+        let (table, is_replicated) = (catalog.table(self.table), catalog.is_replicated(self.table));
+        let copies = if is_replicated { stores.len() } else { 1 };
+        let (mut homes, mut buffered) = (SmallVec::<[usize; 4]>::new(), 0);
+        insert.source.run(
+            &mut Context::new(self.frame, Partitions::Stores(stores), environment),
+            &mut |context| {
+                let (start, mut bytes) = (values.len(), table.layout.fixed_width);
+                for cell in &insert.cells {
+                    let datum = cell.value(context)?;
+                    bytes += datum.bytes() - size_of::<Datum>();
+                    self.check(ChangeSize { rows: 1, bytes }, table)?;
+                    values.push(datum.to_value());
+                }
+                let held = size_of_val(&values[start..]) + bytes - table.layout.fixed_width;
+                buffered += held;
+                context.budget.hold(held)?;
+                homes.push(match (table.partition_column, ring) {
+                    (Some(column), Some(ring)) => home_of(&values[start + column], table, column, ring)?,
+                    _ => 0,
+                });
+                (size.rows, size.bytes) = (size.rows + 1, size.bytes + bytes * copies);
+                self.check(*size, table).map(|()| Flow::More)
+            },
+        )?;
+        for (number, (row, home)) in values.chunks(insert.cells.len()).zip(&homes).enumerate() {
+            // Views and indexes can make a row expensive to store.
+            if number % 256 == 255 {
+                (environment.watch)(Usage { rows: 0, bytes: buffered })?;
+            }
+            for store in &mut stores[*home..][..copies] {
+                let written = match self.verb {
+                    Verb::Upsert => dynamic::upsert(store, self.table, row, &insert.kept, now_us),
+                    _ => dynamic::insert(store, self.table, row, now_us),
+                };
+                written.map_err(|error| match refusal(error, store.catalog()) {
+                    error if homes.len() > 1 => {
+                        SqlError { message: format!("row {}: {}", number + 1, error.message), ..error }
+                    }
+                    error => error,
+                })?;
+            }
+        }
+        Ok(homes.len() as u64)
+    }
+
+    /// What most procedures do, without a copy of the row's strings. `None`: nothing is done, for a value is
+    /// NULL or does not fit.
+    #[inline]
+    fn update_in_place(
+        &self,
+        change: &Change,
+        store: &mut Store,
+        environment: &mut Environment<'_>,
+        size: &mut ChangeSize,
+    ) -> Result<Option<u64>> {
+        let (mut fixed, mut found, mut all_fit) = (SmallVec::<[u8; 128]>::new(), None, true);
+        let stores = [store];
+        change.scan.visit(
+            &mut Context::new(self.frame, Partitions::Stores(&stores), environment),
+            |context, stored| {
+                let stored = stored.expect("a table's rows are stored");
+                fixed.extend_from_slice(stored.row.fixed);
+                for (column, value) in &change.assignments {
+                    all_fit &= put_number(&value.value(context)?, &change.scan.columns[*column], &mut fixed);
+                }
+                found = Some((stored.id.expect("it was found by its key"), stored.row.tail.len()));
+                Ok(Flow::Enough)
+            },
+        )?;
+        let ([store], Some((id, tail_bytes)), true) = (stores, found, all_fit) else {
+            return Ok(all_fit.then_some(0));
+        };
+        // As a `FoundRow` counts, with the row before and after.
+        (size.rows, size.bytes) = (size.rows + 1, size.bytes + 2 * (fixed.len() + tail_bytes));
+        self.check(*size, store.catalog().table(self.table))?;
+        store.update_fixed(self.table, id, &fixed).map_err(|error| refusal(error.into(), store.catalog()))?;
+        Ok(Some(1))
+    }
+
+    /// The rows to change, within the LIMIT.
+    fn find(
+        &self,
+        change: &Change,
+        stores: &[&mut Store],
+        environment: &mut Environment<'_>,
+    ) -> Result<Vec<FoundRow>> {
+        let table = stores[0].catalog().table(self.table);
+        let context = &mut Context::new(self.frame, Partitions::Stores(stores), environment);
+        let limit = sort::count(&change.limit, context)?.unwrap_or(usize::MAX);
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        change.scan.visit(context, |context, stored| {
+            if change.order.is_empty() && rows.len() >= limit {
+                return Ok(Flow::Enough);
+            }
+            let row = change.of_row(stored.expect("a table's rows are stored"), table, context)?;
+            bytes += row.bytes();
+            rows.push(row);
+            if rows.len() > limit.saturating_add(SURPLUS_ROWS) {
+                change.keep_first(&mut rows, limit);
+                bytes = rows.iter().map(FoundRow::bytes).sum();
+            }
+            self.check(ChangeSize { rows: rows.len().min(limit), bytes }, table).map(|()| Flow::More)
+        })?;
+        change.keep_first(&mut rows, limit);
+        Ok(rows)
+    }
+
+    /// Changes rows that were found in these stores as they are now.
+    pub(crate) fn apply(
+        &self,
+        rows: Vec<FoundRow>,
+        stores: &mut [&mut Store],
+        size: &mut ChangeSize,
+    ) -> Result<u64> {
+        let Action::Change(change) = &self.action else { unreachable!("an INSERT finds no rows") };
+        let is_replicated = matches!(change.scan.placement, Placement::Replicated);
+        let (count, table) = (rows.len(), stores[0].catalog().table(self.table));
+        size.rows += count;
+        size.bytes +=
+            rows.iter().map(FoundRow::bytes).sum::<usize>() * if is_replicated { stores.len() } else { 1 };
+        self.check(*size, table)?;
+        let is_of_key = |column: &usize| table.primary_key.iter().any(|key| key.columns.contains(column));
+        // One row that keeps its key is changed where it was found.
+        if let [FoundRow { partition, id: Some(id), change: RowChange { old, new: Some(new) }, .. }] =
+            &rows[..]
+            && !is_replicated
+            && !change.assignments.iter().any(|(column, _)| is_of_key(column))
+        {
+            let store = &mut stores[*partition];
+            let updated = match old.tail == new.tail {
+                true => store.update_fixed(self.table, *id, &new.fixed),
+                false => store.update(self.table, *id, new.as_ref()),
+            };
+            return updated.map(|()| 1).map_err(|error| refusal(error.into(), store.catalog()));
+        }
+        let mut changes: Vec<Vec<RowChange>> = stores.iter().map(|_| Vec::new()).collect();
+        rows.into_iter().for_each(|row| changes[row.partition].push(row.change));
+        for (partition, store) in stores.iter_mut().enumerate() {
+            let changes = &changes[if is_replicated { 0 } else { partition }];
+            if !changes.is_empty() {
+                dynamic::change_rows(store, self.table, changes)
+                    .map_err(|error| refusal(error.into(), store.catalog()))?;
+            }
+        }
+        Ok(count as u64)
+    }
+
+    /// Refuses what is more than a transaction may change, and says what to do instead.
+    #[inline]
+    pub(crate) fn check(&self, ChangeSize { rows, bytes }: ChangeSize, table: &TableDef) -> Result<()> {
+        if rows <= CHANGED_ROWS_MAX && bytes <= CHANGED_BYTES_MAX {
+            return Ok(());
+        }
+        // Of rows about as large as these, half of what would fit.
+        let most = (rows * (CHANGED_BYTES_MAX / 2) / bytes.max(1)).clamp(1, CHANGED_ROWS_MAX);
+        let advice = match (self.verb, &self.action) {
+            (Verb::Delete, Action::Change(change)) if change.order.is_empty() => {
+                format!("narrow it by WHERE, or end it with LIMIT {most} and repeat it until it changes none")
+            }
+            (Verb::Truncate, _) => {
+                format!("repeat DELETE FROM {} LIMIT {most} until it changes none", table.name)
+            }
+            _ => "narrow it by WHERE, and do it part by part".to_string(),
+        };
+        let megabytes = CHANGED_BYTES_MAX >> 20;
+        let message = format!(
+            "a transaction changes {CHANGED_ROWS_MAX} rows at most, and {megabytes} MiB of them; here are more: {advice}"
+        );
+        Err(SqlError::new(ErrorKind::Limit, message))
+    }
+}
+
+impl Insert {
+    /// Where the rows go, as far as that is written out. `column` is the partitioning column.
+    fn reach(&self, column: usize, ring: &Ring) -> PartitionScope {
+        let (Node::Values { rows, slots }, Expr::Slot(slot)) = (&self.source, &self.cells[column]) else {
+            return PartitionScope::of_key(&self.cells[column], ring);
+        };
+        let Some(position) = slots.iter().position(|other| other == slot) else { return PartitionScope::All };
+        rows.iter()
+            .map(|row| PartitionScope::of_key(&row[position], ring))
+            .fold(PartitionScope::Any, PartitionScope::and)
+    }
+}
+
+impl Change {
+    /// Whether it finds one row by its primary key, and sets only integers and timestamps that are no part of
+    /// that key or the partitioning column.
+    pub(crate) fn sets_numbers_by_key(&self, table: &TableDef) -> bool {
+        let is_number = |(column, _): &(usize, Expr)| {
+            let column_type = table.columns[*column].column_type;
+            (column_type.is_integer() || column_type == Type::Timestamp)
+                && table.partition_column != Some(*column)
+                && table.primary_key.iter().all(|key| !key.columns.contains(column))
+        };
+        (self.scan.access.path, self.scan.access.list) == (Path::PrimaryKey, None)
+            && matches!(self.limit, Expr::Literal(Datum::Null))
+            && !self.assignments.is_empty()
+            && self.assignments.iter().all(is_number)
+    }
+
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        let own =
+            self.assignments.iter().map(|(_, value)| value).chain(self.order.iter().map(|key| &key.expr));
+        own.chain([&self.limit]).chain(self.scan.expressions())
+    }
+
+    /// What becomes of the row whose columns are in the slots.
+    pub(crate) fn of_row(
+        &self,
+        stored: StoredRow<'_>,
+        table: &TableDef,
+        context: &mut Context<'_>,
+    ) -> Result<FoundRow> {
+        context
+            .budget
+            .spend((stored.row.fixed.len() + stored.row.tail.len()) / crate::budget::BYTES_PER_STEP)?;
+        let mut order = Vec::new();
+        context.compute(self.order.iter().map(|key| &key.expr), &mut order)?;
+        let new =
+            (!self.assignments.is_empty()).then(|| self.updated(stored.row, table, context)).transpose()?;
+        Ok(FoundRow {
+            partition: stored.partition,
+            id: stored.id,
+            order,
+            change: RowChange { old: stored.row.to_buf(), new },
+        })
+    }
+
+    /// Integers and timestamps are put into a copy of the row; for anything else it is encoded anew.
+    fn updated(&self, old: RowRef<'_>, table: &TableDef, context: &mut Context<'_>) -> Result<RowBuf> {
+        let (mut new, mut others, mut copied) = (old.to_buf(), Vec::new(), 0);
+        for (column, value) in &self.assignments {
+            let datum = value.value(context)?;
+            if !put_number(&datum, &self.scan.columns[*column], &mut new.fixed) {
+                context.budget.hold(datum.bytes())?;
+                copied += datum.bytes();
+                others.push((*column, datum.to_value()));
+            }
+        }
+        if !others.is_empty() {
+            let mut values = decode_row(table, std::mem::take(&mut new).as_ref());
+            others.into_iter().for_each(|(column, value)| values[column] = value);
+            let encoded = encode_row(table, &values, 0, &mut new.fixed, &mut new.tail);
+            encoded.map_err(|error| misfit(&error))?;
+        }
+        context.budget.release(copied);
+        let assigned = self.assignments.iter().map(|(column, _)| *column);
+        for column in assigned.filter(|column| table.partition_column == Some(*column)) {
+            if self.scan.columns[column].read(old) != self.scan.columns[column].read(new.as_ref()) {
+                let message = format!(
+                    "{}.{} is the partitioning column, and can't be changed: delete the row, then insert it anew",
+                    table.name, table.columns[column].name
+                );
+                return Err(SqlError::new(ErrorKind::Unsupported, message));
+            }
+        }
+        Ok(new)
+    }
+
+    /// Keeps so many rows, the first ones in the order.
+    pub(crate) fn keep_first(&self, rows: &mut Vec<FoundRow>, count: usize) {
+        if rows.len() > count {
+            rows.sort_by(|a, b| sort::compare(&self.order, &a.order, &b.order));
+            rows.truncate(count);
+        }
+    }
+}
+
+/// Puts an integer or a timestamp into the fixed part of a row. False: the datum is none that the column can
+/// hold.
+#[inline]
+fn put_number(datum: &Datum, column: &Load, fixed: &mut [u8]) -> bool {
+    let (number, column_type) = match (datum, column.column_type) {
+        (Datum::Integer(number), column_type) if column_type.is_integer() => (*number, column_type),
+        (Datum::Timestamp(micros), Type::Timestamp) => (*micros, Type::Timestamp),
+        _ => return false,
+    };
+    let (row::Slot::Fixed { offset }, Some(width), true) =
+        (column.place, column_type.fixed_width(), column_type.holds(number))
+    else {
+        return false;
+    };
+    fixed[offset as usize..][..width].copy_from_slice(&number.to_le_bytes()[..width]);
+    true
+}
+
+/// The partition of a row whose partitioning column is to have that value.
+fn home_of(key: &Value, table: &TableDef, column: usize, ring: &Ring) -> Result<usize> {
+    let column = &table.columns[column];
+    let refused = |constraint, reason: String| {
+        SqlError::new(ErrorKind::Constraint(constraint), format!("{}.{}{reason}", table.name, column.name))
+    };
+    let key = tollgate_schema::value::convert(key, column.column_type)
+        .map_err(|error| refused(Constraint::Other, format!(": {error}")))?;
+    ring.partition_of_value(&key)
+        .map(usize::from)
+        .ok_or_else(|| refused(Constraint::NotNull, " must not be NULL".to_string()))
+}
+
+#[cold]
+fn refusal(error: DynamicError, catalog: &Catalog) -> SqlError {
+    match error {
+        DynamicError::Write(error) => {
+            let is_duplicate = matches!(error, WriteError::Duplicate { .. });
+            let constraint = if is_duplicate { Constraint::Unique } else { Constraint::Other };
+            SqlError::new(ErrorKind::Constraint(constraint), error.message(catalog))
+        }
+        DynamicError::Row(error) => misfit(&error),
+        other => SqlError::value(other.to_string()),
+    }
+}
+
+/// Values are no row of their table.
+fn misfit(error: &RowError) -> SqlError {
+    let kind = if let RowError::NotNull { .. } = error {
+        ErrorKind::Constraint(Constraint::NotNull)
+    } else {
+        ErrorKind::Value
+    };
+    SqlError::new(kind, error.to_string())
+}

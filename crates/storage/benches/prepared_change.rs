@@ -1,0 +1,280 @@
+//! How long a change of the schema holds a store whose rows change all the time, when it is prepared on
+//! another thread:
+//! `cargo bench -p tollgate-schema --bench prepared_change
+//! [-- ROWS CHANGES_PER_SECOND DELAY_MS STATEMENT]`.
+
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+use std::{
+    sync::{
+        Arc,
+        mpsc::{Receiver, RecvTimeoutError, Sender, channel},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+use tollgate_schema::{ddl, record, row::RowBuf, value::Value};
+use tollgate_storage::{Preparation, ReadSnapshot, RowCounts, Store};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const DDL: &str = "
+    CREATE TABLE t (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, a BIGINT, b BIGINT, c BIGINT, s VARCHAR(40),
+        PRIMARY KEY (k));
+    CREATE TABLE h (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, a BIGINT, b BIGINT, c BIGINT, s VARCHAR(40));
+    PARTITION TABLE h ON COLUMN k;
+    CREATE INDEX clustering ON h (k, at)";
+
+const STATEMENTS: [&str; 6] = [
+    "ALTER TABLE t ADD COLUMN d VARCHAR(9) DEFAULT 'new' NOT NULL",
+    "CREATE INDEX t_a ON t (a)",
+    "CREATE UNIQUE INDEX t_s ON t (s, k)",
+    "CREATE VIEW v AS SELECT b, COUNT(*), SUM(a) FROM t GROUP BY b",
+    "ALTER TABLE h ADD COLUMN d VARCHAR(9) DEFAULT 'new' NOT NULL",
+    "CREATE INDEX h_a ON h (a)",
+];
+
+/// The rows of a history have so many keys.
+const KEYS: i32 = 100_000;
+/// Work comes in batches, as it does from the network.
+const BATCH: Duration = Duration::from_millis(1);
+/// So few rows, and the transaction takes in the rest.
+const FEW: usize = 200;
+/// The store takes in so many rows after each batch.
+const ROWS_PER_STEP: usize = 1000;
+const STEPS_MAX: u32 = 2000;
+const BATCHES_ALONE: u32 = 4000;
+
+enum Message {
+    View,
+    /// From now on the store is to remember what is written.
+    Follow(Box<Preparation>),
+    Prepared(Box<Preparation>),
+}
+
+struct Work {
+    store: Store,
+    random: SmallRng,
+    rows: i32,
+    row: RowBuf,
+    time_us: i64,
+}
+
+#[allow(clippy::disallowed_methods, reason = "an example measures; the store itself never asks for the time")]
+fn now() -> Instant {
+    Instant::now()
+}
+
+fn milliseconds(since: Instant) -> f64 {
+    since.elapsed().as_secs_f64() * 1e3
+}
+
+impl Work {
+    fn row(&mut self, table: u16, key: i32) {
+        let number = self.random.random::<u32>();
+        self.time_us += 1;
+        let values = [
+            Value::Integer(key),
+            Value::Timestamp(self.time_us),
+            Value::BigInt(number.into()),
+            Value::BigInt((number % 1000).into()),
+            Value::BigInt(0),
+            Value::Varchar(format!(
+                "a string of some length {:>width$}",
+                number,
+                width = (number % 12) as usize
+            )),
+        ];
+        self.row.fixed.clear();
+        self.row.tail.clear();
+        let definition = self.store.catalog().table(table);
+        record::encode_row(definition, &values, 0, &mut self.row.fixed, &mut self.row.tail).expect("a row");
+    }
+
+    /// Updates a row of the keyed table, or adds one to the history and deletes another.
+    fn change(&mut self, table: u16) {
+        if table == 0 {
+            let key = self.random.random_range(0..self.rows);
+            self.row(table, key);
+            let id = self.store.find_int(table, key.into()).expect("it is there");
+            self.store.update(table, id, self.row.as_ref()).expect("it can be changed");
+            return;
+        }
+        let key = self.random.random_range(0..KEYS);
+        self.row(table, key);
+        self.store.insert(table, self.row.as_ref()).expect("a new row");
+        if let Some(last) = self.store.history(table, key.into()).nth(40) {
+            let last = last.to_buf();
+            self.store.delete_equal(table, last.as_ref()).expect("it can go");
+        }
+    }
+
+    fn release(&mut self) {
+        drop(self.store.take_effects());
+        self.store.release_to(self.store.mark());
+    }
+
+    /// One batch, in milliseconds.
+    fn batch(&mut self, table: u16, count: usize) -> f64 {
+        let began = now();
+        (0..count).for_each(|_| self.change(table));
+        self.release();
+        milliseconds(began)
+    }
+
+    /// The longest of many batches when nothing is prepared: what the machine itself does to them.
+    fn longest_alone(&mut self, table: u16, per_batch: usize) -> f64 {
+        let (_nobody, messages) = channel::<Message>();
+        let (mut next, mut longest) = (now(), 0f64);
+        for _ in 0..BATCHES_ALONE {
+            _ = messages.recv_timeout(next.saturating_duration_since(now()));
+            longest = longest.max(self.batch(table, per_batch));
+            next += BATCH;
+        }
+        longest
+    }
+
+    /// Takes in what the store remembers, some rows after each batch.
+    fn take_in_written(&mut self, table: u16, per_batch: usize, preparation: &mut Preparation) {
+        let (mut next, mut longest, began) = (now(), 0f64, now());
+        for steps in 1..=STEPS_MAX {
+            thread::park_timeout(next.saturating_duration_since(now()));
+            self.batch(table, per_batch);
+            next += BATCH;
+            let step = now();
+            let counts = RowCounts { written: ROWS_PER_STEP, unlisted: 0 };
+            let left = preparation.take_in_written(&mut self.store, counts).expect("all rows fit").written;
+            longest = longest.max(milliseconds(step));
+            if left <= FEW || steps == STEPS_MAX {
+                let all = milliseconds(began);
+                println!("    {steps} steps in {all:.2} ms, the longest {longest:.2} ms, {left} rows left");
+                return;
+            }
+        }
+    }
+
+    /// Changes rows until the change is prepared; the longest that a batch took, in milliseconds.
+    fn until_prepared(
+        &mut self,
+        table: u16,
+        per_batch: usize,
+        messages: &Receiver<Message>,
+        views: &Sender<ReadSnapshot>,
+        followed: &Sender<(Box<Preparation>, bool)>,
+    ) -> (Box<Preparation>, f64) {
+        let (mut next, mut longest) = (now(), 0f64);
+        loop {
+            match messages.recv_timeout(next.saturating_duration_since(now())) {
+                Ok(Message::View) => {
+                    let frozen = now();
+                    views.send(self.store.freeze()).expect("somebody waits for it");
+                    longest = longest.max(milliseconds(frozen));
+                }
+                Ok(Message::Follow(mut preparation)) => {
+                    let follows_all = preparation.follow(&mut self.store);
+                    followed.send((preparation, follows_all)).expect("somebody waits for it");
+                }
+                Ok(Message::Prepared(preparation)) => return (preparation, longest),
+                Err(RecvTimeoutError::Timeout) => {
+                    longest = longest.max(self.batch(table, per_batch));
+                    next += BATCH;
+                }
+                Err(RecvTimeoutError::Disconnected) => panic!("the preparing thread is gone"),
+            }
+        }
+    }
+}
+
+fn prepare(
+    mut preparation: Box<Preparation>,
+    views: &Receiver<ReadSnapshot>,
+    followed: &Receiver<(Box<Preparation>, bool)>,
+    messages: &Sender<Message>,
+) {
+    let catch_up = |preparation: &mut Preparation| {
+        messages.send(Message::View).expect("the store is there");
+        let view = views.recv().expect("a view");
+        let began = now();
+        let rows = preparation.catch_up(view, &mut || ()).expect("all rows fit");
+        println!("    {rows:>8} rows taken in in {:>8.2} ms", milliseconds(began));
+        rows
+    };
+    let rounds = |preparation: &mut Preparation, factor: usize| {
+        let mut before = usize::MAX;
+        loop {
+            let rows = catch_up(preparation);
+            if rows <= FEW || rows >= before / factor {
+                break;
+            }
+            before = rows;
+        }
+    };
+    rounds(&mut preparation, 2);
+    messages.send(Message::Follow(preparation)).expect("the store is there");
+    let (mut preparation, follows_all) = followed.recv().expect("the preparation");
+    match follows_all {
+        true => _ = catch_up(&mut preparation),
+        false => rounds(&mut preparation, 1),
+    }
+    messages.send(Message::Prepared(preparation)).expect("the store is there");
+}
+
+fn main() {
+    // Cargo adds one of its own.
+    let arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
+    let mut arguments = arguments.map(|argument| argument.parse::<u32>().expect("a number"));
+    let rows = arguments.next().unwrap_or(2_500_000) as i32;
+    let per_batch = arguments.next().unwrap_or(100_000) as usize / 1000;
+    let delay = arguments.next().unwrap_or(0) as usize;
+    let only = arguments.next().map(|statement| statement as usize);
+    let catalog = Arc::new(ddl::parse(DDL).expect("a schema"));
+    let mut work = Work {
+        store: Store::new(catalog),
+        random: SmallRng::seed_from_u64(1),
+        rows,
+        row: RowBuf::default(),
+        time_us: 0,
+    };
+    for key in 0..rows {
+        for (table, key) in [(0, key), (1, key % KEYS)] {
+            work.row(table, key);
+            work.store.insert(table, work.row.as_ref()).expect("a new row");
+        }
+        work.release();
+    }
+    for (_, statement) in (0..).zip(STATEMENTS).filter(|(n, _)| only.is_none_or(|only| only == *n)) {
+        println!("{statement}");
+        let table = u16::from(statement.contains(" h "));
+        let before = work.store.catalog().clone();
+        let mut after = (*before).clone();
+        ddl::change(&mut after, statement).expect("a change");
+        let after = Arc::new(after);
+        let preparation = Box::new(Preparation::new(&before, &after, 0).expect("it takes long"));
+        println!("    longest batch alone {:>22.2} ms", work.longest_alone(table, per_batch));
+        let (to_store, messages) = channel();
+        let (to_preparing, views) = channel();
+        let (follow, followed) = channel();
+        let preparing = thread::spawn(move || prepare(preparation, &views, &followed, &to_store));
+        let (mut preparation, longest) =
+            work.until_prepared(table, per_batch, &messages, &to_preparing, &follow);
+        preparing.join().expect("it ended well");
+        println!("    longest batch meanwhile {longest:>18.2} ms");
+        work.take_in_written(table, per_batch, &mut preparation);
+        (0..per_batch * delay).for_each(|_| work.change(table));
+        let began = now();
+        work.store.change_catalog_prepared(&after, 0, &mut preparation).expect("all rows fit");
+        println!("    the change held the store for {:>12.2} ms", milliseconds(began));
+        let mark = work.store.mark();
+        let began = now();
+        work.store.release_to(mark);
+        println!("    its release {:>30.2} ms", milliseconds(began));
+        let replaced = work.store.take_replaced();
+        let began = now();
+        drop((replaced, preparation));
+        println!("    dropping what was replaced {:>15.2} ms", milliseconds(began));
+        // Back, so that each statement finds the same tables.
+        work.store.change_catalog(&before, 0).expect("all rows fit");
+        work.release();
+        drop(work.store.take_replaced());
+    }
+}

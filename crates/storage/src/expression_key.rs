@@ -1,0 +1,56 @@
+//! The key that a unique index on expressions gives a row. Knows nothing of entries and of other rows.
+
+use crate::key::{self, encode_fixed};
+use tollgate_schema::{
+    catalog::{TableDef, UniqueExpressions},
+    expression::{RowContext, Semantics},
+    record::value_at,
+    row::{RowRef, Slot},
+    types::Type,
+    value::Value,
+};
+
+#[derive(Debug)]
+pub(crate) struct ExpressionKey {
+    expressions: UniqueExpressions,
+    columns: Vec<(Slot, Type)>,
+}
+
+impl ExpressionKey {
+    pub(crate) fn new(table: &TableDef, expressions: &UniqueExpressions) -> ExpressionKey {
+        let types = table.columns.iter().map(|column| column.column_type);
+        let columns = table.layout.slots.iter().copied().zip(types).collect();
+        ExpressionKey { expressions: expressions.clone(), columns }
+    }
+
+    /// `None`: the index is not of that row. No key begins with another. What has no value, such as a
+    /// division by zero, counts as NULL.
+    pub(crate) fn of(&self, row: RowRef<'_>) -> Option<Vec<u8>> {
+        let column = |column: usize| value_at(row, self.columns[column].0, self.columns[column].1);
+        // Keys must never change, or rows that are already stored could become duplicates.
+        let context = RowContext { column: &column, semantics: Semantics::Legacy };
+        if self.expressions.filter.as_ref().is_some_and(|filter| filter.holds(&context) != Ok(Some(true))) {
+            return None;
+        }
+        let mut bytes = Vec::new();
+        for part in &self.expressions.parts {
+            let value = part.value(&context).unwrap_or(Value::Null);
+            bytes.push(u8::from(value != Value::Null));
+            match value {
+                Value::Null => {}
+                Value::Varchar(text) => key::push_text(Some(text.as_bytes()), &mut bytes),
+                Value::Varbinary(value) => key::push_text(Some(&value), &mut bytes),
+                Value::Decimal(number) => bytes.extend(number.0.to_be_bytes()),
+                Value::Timestamp(time_us) => bytes.extend(time_us.to_be_bytes()),
+                Value::Float(number) => {
+                    let mut encoded = [0; 8];
+                    encode_fixed(&number.to_le_bytes(), Type::Float, &mut encoded);
+                    bytes.extend(encoded);
+                }
+                // One expression may give integers of several widths.
+                integer => bytes.extend(integer.as_integer().unwrap_or_default().to_be_bytes()),
+            }
+        }
+        Some(bytes)
+    }
+}

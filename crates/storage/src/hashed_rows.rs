@@ -1,0 +1,121 @@
+//! Rows that are found by what is in them: a keyed table's by their primary key, a heap's by all of their
+//! bytes. Knows nothing of secondary indexes, views and undo.
+
+use crate::{
+    id_table::{IdTable, bytes_tag},
+    keying::{Keying, Probe},
+    rows::Rows,
+};
+use tollgate_schema::row::RowRef;
+
+#[derive(Debug)]
+pub(crate) struct HashedRows {
+    pub(crate) rows: Rows,
+    ids: IdTable,
+    /// `None` for a heap.
+    pub(crate) keying: Option<Keying>,
+    /// Memory for the key of a new row.
+    scratch: Vec<u8>,
+}
+
+/// The tag of a row that may be added: no other row has its primary key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Vacancy(u32);
+
+impl HashedRows {
+    pub(crate) fn new(width: usize, has_tails: bool, keying: Option<Keying>) -> HashedRows {
+        HashedRows { rows: Rows::new(width, has_tails), ids: IdTable::default(), keying, scratch: Vec::new() }
+    }
+
+    pub(crate) fn keying(&self) -> &Keying {
+        self.keying.as_ref().expect("the table has a primary key")
+    }
+
+    #[inline(always)]
+    pub(crate) fn find(&self, probe: Probe<'_>) -> Option<u32> {
+        self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id)))
+    }
+
+    /// The row with that row's primary key; of a heap, an equal row.
+    #[inline]
+    pub(crate) fn find_like(&self, row: RowRef<'_>) -> Option<u32> {
+        match &self.keying {
+            Some(keying) => {
+                let mut scratch = Vec::new();
+                self.find(keying.probe_row(row, &mut scratch))
+            }
+            None => self.ids.find(image_tag(row), |id| self.rows.pages.row(id) == row),
+        }
+    }
+
+    /// What the row's number is looked for by.
+    #[inline]
+    pub(crate) fn tag(&self, row: RowRef<'_>) -> u32 {
+        match &self.keying {
+            Some(keying) => {
+                let mut scratch = Vec::new();
+                keying.probe_row(row, &mut scratch).tag
+            }
+            None => image_tag(row),
+        }
+    }
+
+    /// Whether two rows are found by the same.
+    #[inline]
+    pub(crate) fn same_key(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
+        match &self.keying {
+            Some(keying) => keying.same(a, b),
+            None => a == b,
+        }
+    }
+
+    /// `None` if another row has the primary key of this one.
+    #[inline]
+    pub(crate) fn vacancy(&mut self, row: RowRef<'_>) -> Option<Vacancy> {
+        let Some(keying) = &self.keying else { return Some(Vacancy(image_tag(row))) };
+        let probe = keying.probe_row(row, &mut self.scratch);
+        let found = self.ids.find(probe.tag, |id| probe.is(|| self.rows.pages.row(id)));
+        found.is_none().then_some(Vacancy(probe.tag))
+    }
+
+    /// Adds a row and says its number, `None` when there is none left.
+    #[inline]
+    pub(crate) fn insert(&mut self, Vacancy(tag): Vacancy, row: RowRef<'_>) -> Option<u32> {
+        let id = self.rows.insert(row)?;
+        self.ids.insert(tag, id);
+        Some(id)
+    }
+
+    pub(crate) fn remove(&mut self, id: u32) {
+        self.ids.remove(self.tag(self.rows.pages.row(id)), id);
+        self.rows.remove(id);
+    }
+
+    /// Puts a row in the place of another; the number stays.
+    pub(crate) fn replace(&mut self, id: u32, row: RowRef<'_>) {
+        let old = self.rows.pages.row(id);
+        if !self.same_key(old, row) {
+            let (old, new) = (self.tag(old), self.tag(row));
+            self.ids.remove(old, id);
+            self.ids.insert(new, id);
+        }
+        self.rows.pages.fixed_mut(id).copy_from_slice(row.fixed);
+        if self.rows.pages.row(id).tail != row.tail {
+            self.rows.pages.set_tail(id, row.tail);
+        }
+    }
+
+    pub(crate) fn ids(&self) -> &IdTable {
+        &self.ids
+    }
+
+    /// Bytes of rows, of tails, and of the table of numbers.
+    pub(crate) fn allocated_bytes(&self) -> (u64, u64, u64) {
+        let (rows, tails) = self.rows.allocated_bytes();
+        (rows, tails, self.ids.allocated_bytes())
+    }
+}
+
+fn image_tag(row: RowRef<'_>) -> u32 {
+    bytes_tag(row.fixed) ^ bytes_tag(row.tail).rotate_left(16)
+}

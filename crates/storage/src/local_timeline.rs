@@ -1,0 +1,112 @@
+//! Forward scans over the rows of one key in one partition, in time order.
+
+use crate::{
+    cpu_cache::BATCH_KEYS,
+    history::{ScanEnd, TimeColumn},
+    index::Index,
+    key::{self, KeyColumn},
+    table::{Body, Table},
+    totals::TimelineColumns,
+};
+use arrayvec::ArrayVec;
+use tollgate_schema::{
+    row::{RowRef, Slot},
+    types::Type,
+};
+
+/// One partition's part of a timeline.
+#[derive(Clone, Copy)]
+pub(crate) struct LocalTimeline<'a, 'k> {
+    pub(crate) table: &'a Table,
+    pub(crate) index: Option<&'a Index>,
+    /// In the encoding of [`key`].
+    pub(crate) key: &'k [u8],
+}
+
+impl<'a> LocalTimeline<'a, '_> {
+    pub(crate) fn columns(&self) -> TimelineColumns {
+        let Some(index) = self.index else {
+            let history = self.table.history();
+            return TimelineColumns { key: history.keying.columns()[0], time: history.time };
+        };
+        let [key, KeyColumn { slot: Slot::Fixed { offset }, .. }, ..] = *index.columns() else {
+            panic!("the index does not begin with a key and a time")
+        };
+        TimelineColumns { key, time: TimeColumn { offset: offset as usize } }
+    }
+
+    /// Returns whether each row needs a separate lookup.
+    pub(crate) fn is_scattered(&self) -> bool {
+        self.index.is_some()
+    }
+
+    pub(crate) fn table_rows(&self) -> usize {
+        self.table.body.stored_rows()
+    }
+
+    /// Visits the rows after `after_us` in ascending time order. Returns the time of the next row, or
+    /// `i64::MAX`. `finger` is a hint for the history chunk or index leaf, updated so that the next scan can
+    /// resume there.
+    pub(crate) fn scan(
+        &self,
+        after_us: i64,
+        mut end: ScanEnd,
+        finger: &mut usize,
+        mut visit: impl FnMut(i64, RowRef<'a>),
+    ) -> i64 {
+        let Some(index) = self.index else {
+            let history = self.table.history();
+            return history.scan(history.keying.probe_encoded(self.key), after_us, end, finger, visit);
+        };
+        let Some(first_us) = after_us.checked_add(1) else { return i64::MAX };
+        let mut entries = index.entries_from(&with_time(self.key, first_us), finger);
+        let mut next_entries = ArrayVec::<_, BATCH_KEYS>::new();
+        loop {
+            let mut next_us = None;
+            while next_us.is_none() && !next_entries.is_full() {
+                match entries.next().and_then(|entry| Some((self.time_of(entry)?, entry))) {
+                    Some((time_us, entry)) if end.admits(time_us) => next_entries.push((time_us, entry)),
+                    beyond => next_us = Some(beyond.map_or(i64::MAX, |(time_us, _)| time_us)),
+                }
+            }
+            self.visit_entries(index, &next_entries, &mut visit);
+            next_entries.clear();
+            if let Some(next_us) = next_us {
+                return next_us;
+            }
+        }
+    }
+
+    /// Visits the rows of index entries. The rows are scattered, so they are prefetched together.
+    fn visit_entries(&self, index: &Index, entries: &[(i64, &[u8])], mut visit: impl FnMut(i64, RowRef<'a>)) {
+        let Body::History(history) = &self.table.body else {
+            let pages = &self.table.rows().rows.pages;
+            let ids = entries.iter().filter_map(|(time_us, entry)| Some((*time_us, index.row_id(entry)?)));
+            ids.clone().for_each(|(_, id)| pages.prefetch(id));
+            return ids.for_each(|(time_us, id)| visit(time_us, pages.row(id)));
+        };
+        let clusterings = entries.iter().map(|(_, entry)| index.clustering_of(entry));
+        let wanted: ArrayVec<_, BATCH_KEYS> =
+            clusterings.map(|(key, time_us)| (history.keying.probe_encoded(key), time_us)).collect();
+        for ((rows, (_, wanted_us)), (time_us, entry)) in
+            history.up_to_each(&wanted).into_iter().zip(&wanted).zip(entries)
+        {
+            index.rows_among(rows.of_time(*wanted_us), entry).for_each(|row| visit(*time_us, row));
+        }
+    }
+
+    /// Returns the timestamp of an index entry, or `None` if the entry belongs to another key.
+    #[inline]
+    pub(crate) fn time_of(&self, entry: &[u8]) -> Option<i64> {
+        Some(i64::from_be_bytes(*entry.strip_prefix(self.key)?.first_chunk()?) ^ i64::MIN)
+    }
+}
+
+/// Returns the index prefix for `key` at `time_us`.
+#[inline]
+pub(crate) fn with_time(key: &[u8], time_us: i64) -> Vec<u8> {
+    let mut bound = Vec::with_capacity(key.len() + 8);
+    bound.extend_from_slice(key);
+    key::push_integer(time_us, Type::Timestamp, &mut bound);
+    bound
+}

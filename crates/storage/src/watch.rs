@@ -1,0 +1,121 @@
+//! Change tracking: starts recording the written rows of a table, and drains the record.
+
+use crate::{
+    RowId, Store,
+    table::Body,
+    written::{RowCounts, WrittenRow, WrittenRows},
+};
+use tollgate_schema::catalog::TableId;
+
+impl Store {
+    /// Starts recording which rows of a keyed table or heap are written.
+    pub fn watch(&mut self, table: TableId) {
+        self.remember_written(table, usize::MAX);
+    }
+
+    pub(crate) fn remember_written(&mut self, table: TableId, count_max: usize) {
+        self.table_mut(table).rows_mut().rows.pages.written = Some(Box::new(WrittenRows::new(count_max)));
+    }
+
+    /// Starts recording writes, and treats every existing row as written.
+    pub(crate) fn remember_all_as_written(&mut self, table: TableId, count_max: usize) {
+        self.remember_written(table, count_max);
+        self.written_mut(table).expect("it was just made").unlisted_page = Some(0);
+    }
+
+    /// Drains up to `counts` distinct written rows and whole pages of unlisted rows. Also returns an upper
+    /// bound on the remaining unlisted rows. Returns `None` if writes are not being recorded.
+    pub(crate) fn take_some_written(
+        &mut self,
+        table: TableId,
+        counts: RowCounts,
+    ) -> Option<(Vec<WrittenRow>, usize)> {
+        let written = self.written_mut(table)?;
+        let mut rows = written.take(counts.written);
+        let count = rows.len().saturating_add(counts.unlisted);
+        let (listed, mut unlisted_page) = (written.count(), written.unlisted_page);
+        let all = &self.table(table).rows().rows;
+        // Listed rows go first, or their list would grow for as long as there are others.
+        while let Some(page) = unlisted_page.filter(|_| listed == 0 && rows.len() < count) {
+            unlisted_page = all.pages.pages_from(page).next().map(|(page, on_page)| {
+                rows.extend(on_page.map(|(id, _)| WrittenRow { id, has_new_tail: true }));
+                page + 1
+            });
+        }
+        let unlisted = unlisted_page.map_or(0, |page| all.places_from(page));
+        self.written_mut(table)?.unlisted_page = unlisted_page;
+        Some((rows, unlisted))
+    }
+
+    /// Returns the distinct rows that were written since the last call and still exist. The result is empty
+    /// if the table is not watched.
+    pub fn take_written(&mut self, table: TableId) -> Vec<RowId> {
+        let Some(written) = self.written_mut(table).filter(|written| written.count() > 0) else {
+            return Vec::new();
+        };
+        let written = written.take(usize::MAX);
+        let pages = &self.table(table).rows().rows.pages;
+        written.iter().filter(|row| pages.has(row.id)).map(|row| RowId(row.id)).collect()
+    }
+
+    pub(crate) fn written_mut(&mut self, table: TableId) -> Option<&mut WrittenRows> {
+        match &mut self.tables.get_mut(usize::from(table))?.body {
+            Body::Rows(rows) => rows.rows.pages.written.as_deref_mut(),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dynamic;
+    use std::sync::Arc;
+    use tollgate_schema::{ddl, value::Value};
+
+    const DDL: &str = "CREATE TABLE a (k INTEGER NOT NULL, n INTEGER, PRIMARY KEY (k)); \
+                       CREATE TABLE b (k INTEGER NOT NULL, PRIMARY KEY (k));";
+
+    fn watching() -> Store {
+        let mut store = Store::new(Arc::new(ddl::parse(DDL).expect("a schema")));
+        store.watch(0);
+        store
+    }
+
+    fn row(k: i32, n: i32) -> [Value; 2] {
+        [Value::Integer(k), Value::Integer(n)]
+    }
+
+    /// Returns the keys of the written rows.
+    fn written(store: &mut Store) -> Vec<Value> {
+        let rows = store.take_written(0);
+        let def = store.catalog().table(0);
+        rows.into_iter()
+            .map(|id| tollgate_schema::record::decode_row(def, store.row(0, id)).swap_remove(0))
+            .collect()
+    }
+
+    #[test]
+    fn rows_that_were_written_are_told_once_if_they_are_there() {
+        let (mut store, mut replica) = (watching(), watching());
+        for n in 1..=3 {
+            dynamic::insert(&mut store, 0, &row(n, 0), 0).expect("a new key");
+        }
+        dynamic::insert(&mut store, 1, &[Value::Integer(7)], 0).expect("a new key");
+        dynamic::upsert(&mut store, 0, &row(1, 5), &[], 0).expect("a row");
+        dynamic::delete(&mut store, 0, &[Value::Integer(2)]).expect("a row");
+        assert_eq!(written(&mut store), [Value::Integer(1), Value::Integer(3)]);
+        assert_eq!(written(&mut store), []);
+        assert!(store.take_written(1).is_empty());
+        replica.apply(&store.take_effects()).expect("our own effects");
+        assert_eq!(written(&mut replica), [Value::Integer(1), Value::Integer(3)]);
+
+        let mark = store.mark();
+        dynamic::insert(&mut store, 0, &row(9, 0), 0).expect("a new key");
+        store.rollback_to(mark);
+        let id = store.find_int(0, 3).expect("it is there");
+        let fixed = store.row(0, id).fixed.to_vec();
+        store.update_fixed(0, id, &fixed).expect("a row");
+        assert_eq!(written(&mut store), [Value::Integer(3)]);
+    }
+}

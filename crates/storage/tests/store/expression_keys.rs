@@ -1,0 +1,96 @@
+//! A unique index on expressions refuses what a walk over all rows would refuse, however the table is kept.
+
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+use std::sync::Arc;
+use tollgate_schema::{
+    ddl,
+    record::{decode_row, encode_row},
+    row::RowBuf,
+    types::Type,
+    value::Value,
+};
+use tollgate_storage::{
+    Store,
+    dynamic::{self, RowChange},
+    key,
+};
+
+const INDEX: &str = "CREATE UNIQUE INDEX once ON t (k, LOWER(name)) WHERE state > 0";
+
+fn has_duplicates(rows: &[Vec<Value>]) -> bool {
+    let counted = rows.iter().filter(|row| row[4].as_integer() > Some(0));
+    let keys: Vec<_> = counted.map(|row| (row[0].clone(), row[3].to_string().to_lowercase())).collect();
+    (0..keys.len()).any(|at| keys[..at].contains(&keys[at]))
+}
+
+fn key_bytes(value: &Value) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    key::push_integer(value.as_integer().expect("it is a number"), Type::Integer, &mut bytes);
+    bytes
+}
+
+#[test]
+fn it_refuses_what_a_walk_would_refuse() {
+    for (seed, keys) in (0..).zip([", PRIMARY KEY (k, n))", ")", "); CREATE INDEX history ON t (k, at)"]) {
+        let text = format!(
+            "CREATE TABLE t (k INTEGER NOT NULL, n INTEGER NOT NULL, at TIMESTAMP, name VARCHAR(4), state TINYINT{keys};
+             PARTITION TABLE t ON COLUMN k;"
+        );
+        let [plain, indexed] = [text.clone(), text + INDEX].map(|text| Arc::new(ddl::parse(&text).unwrap()));
+        let (mut store, mut random) = (Store::new(indexed.clone()), SmallRng::seed_from_u64(seed));
+        let image = |row: &[Value]| {
+            let mut image = RowBuf::default();
+            encode_row(indexed.table(0), row, 0, &mut image.fixed, &mut image.tail).unwrap();
+            image
+        };
+        let (mut rows, mut refusals) = (Vec::<Vec<Value>>::new(), 0);
+        for n in 0..600 {
+            let name = [Value::Null, "a".into(), "A".into(), "ab".into()][random.random_range(0..4)].clone();
+            let state = [Value::Null, Value::TinyInt(0), Value::TinyInt(1), Value::TinyInt(2)]
+                [random.random_range(0..4)]
+            .clone();
+            let mut new = vec![Value::Integer(n % 2), Value::Integer(n), Value::Timestamp(7), name, state];
+            let (mut after, mark) = (rows.clone(), store.mark());
+            let is_done = if random.random_range(0..12) < rows.len() {
+                let old = after.swap_remove(random.random_range(0..rows.len()));
+                new[..2].clone_from_slice(&old[..2]);
+                let new = random.random_bool(0.6).then_some(new);
+                let change = RowChange { old: image(&old), new: new.as_deref().map(image) };
+                after.extend(new);
+                let key = [key_bytes(&old[0]), key_bytes(&old[1])].concat();
+                match (change.new.as_ref(), (seed == 0).then(|| store.find(0, &key)).flatten()) {
+                    (Some(new), Some(id)) if new.tail == change.old.tail => {
+                        store.update_fixed(0, id, &new.fixed).is_ok()
+                    }
+                    _ => dynamic::change_rows(&mut store, 0, &[change]).is_ok(),
+                }
+            } else {
+                after.push(new.clone());
+                store.insert(0, image(&new).as_ref()).is_ok()
+            };
+            assert_eq!(is_done, !has_duplicates(&after), "{keys} {after:?}");
+            refusals += usize::from(!is_done);
+            if is_done && random.random_bool(0.8) {
+                rows = after
+            } else {
+                store.rollback_to(mark)
+            }
+            if n % 50 == 0 {
+                // The index is filled from the rows that are there.
+                store.change_catalog(&plain, 0).unwrap();
+                store.change_catalog(&indexed, 0).unwrap();
+            }
+        }
+        assert!(
+            refusals > 20 && store.scan(0).all(|row| rows.contains(&decode_row(indexed.table(0), row.row())))
+        );
+        store.change_catalog(&plain, 0).unwrap();
+        for (n, name) in [(-1, "x"), (-2, "X")] {
+            let row =
+                [Value::Integer(0), Value::Integer(n), Value::Timestamp(7), name.into(), Value::TinyInt(1)];
+            store.insert(0, image(&row).as_ref()).unwrap();
+        }
+        let refusal = store.change_catalog(&indexed, 0).unwrap_err().message(&indexed);
+        assert!(refusal.contains("ONCE"), "{refusal}");
+    }
+}

@@ -1,0 +1,407 @@
+//! Changes of a schema that are prepared from frozen views while rows change: what comes of it is the same as
+//! of a change that does all at once, on a copy and on a follower, and a rollback brings back what was there.
+
+use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use std::sync::Arc;
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    ddl, record,
+    row::RowBuf,
+    value::Value,
+};
+use tollgate_storage::{CatalogChangeError, Preparation, RowCounts, Store, UniqueKey, WriteError, dynamic};
+
+const NOW_US: i64 = 1_700_000_000_000_000;
+
+/// Few keys and times, so that many rows have the same.
+const DDL: &str = "
+    CREATE TABLE keyed (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, n BIGINT, s VARCHAR(99), PRIMARY KEY (k));
+    CREATE UNIQUE INDEX keyed_n ON keyed (k, n);
+    CREATE TABLE heap (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, n BIGINT, s VARCHAR(99));
+    PARTITION TABLE heap ON COLUMN k;
+    CREATE TABLE history (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, n BIGINT, s VARCHAR(99), at2 TIMESTAMP);
+    PARTITION TABLE history ON COLUMN k;
+    CREATE INDEX clustering ON history (k, at);
+    CREATE INDEX history_n ON history (n);
+    CREATE VIEW sums AS SELECT n, COUNT(*), SUM(k), MIN(s), MAX(at) FROM keyed GROUP BY n;
+    CREATE VIEW per_s AS SELECT s, COUNT(*), SUM(n) FROM history GROUP BY s;
+";
+
+const CHANGES: [&str; 16] = [
+    "ALTER TABLE heap ADD COLUMN c VARCHAR(9) DEFAULT 'c'",
+    "DROP VIEW sums; ALTER TABLE keyed ADD COLUMN c BIGINT; CREATE VIEW v AS SELECT s, MAX(n) FROM keyed GROUP BY s",
+    "ALTER TABLE keyed ADD COLUMN c SMALLINT DEFAULT 4 NOT NULL",
+    "ALTER TABLE keyed ADD COLUMN c VARCHAR(9) DEFAULT 'c' BEFORE n; ALTER TABLE heap DROP COLUMN s",
+    "ALTER TABLE keyed ADD COLUMN c TIMESTAMP DEFAULT NOW; CREATE INDEX s ON history (s)",
+    "CREATE INDEX keyed_s ON keyed (s, at)",
+    "CREATE UNIQUE INDEX other ON keyed (k, at)",
+    "CREATE VIEW v AS SELECT s, COUNT(*), SUM(n), MAX(n) FROM keyed GROUP BY s",
+    "CREATE VIEW v AS SELECT at, COUNT(*), MIN(s) FROM history GROUP BY at",
+    "ALTER TABLE history ADD COLUMN c BIGINT; CREATE VIEW v AS SELECT k, SUM(n) FROM history GROUP BY k",
+    "ALTER TABLE history DROP COLUMN n CASCADE",
+    "ALTER TABLE history ALTER COLUMN k BIGINT NOT NULL; CREATE INDEX at ON history (at)",
+    "CREATE INDEX heap_clustering ON heap (k, at)",
+    "DROP INDEX clustering",
+    "DROP INDEX clustering; CREATE INDEX at2 ON history (k, at2)",
+    "ALTER TABLE heap ADD COLUMN c FLOAT; ALTER TABLE history ADD COLUMN d VARCHAR(5)",
+];
+
+struct Run {
+    random: SmallRng,
+    store: Store,
+    follower: Store,
+}
+
+fn copy(store: &Store) -> Store {
+    let mut sections: Vec<(u32, Vec<u8>)> = Vec::new();
+    let written = store.freeze().write::<()>(&mut |kind, bytes| {
+        sections.push((kind, bytes.to_vec()));
+        Ok(())
+    });
+    written.expect("the sink takes all");
+    Store::load(store.catalog().clone(), sections).expect("it was just written")
+}
+
+fn changed(catalog: &Catalog, statement: &str) -> Arc<Catalog> {
+    let mut after = catalog.clone();
+    ddl::change(&mut after, statement).unwrap_or_else(|error| panic!("{statement}: {error}"));
+    Arc::new(after)
+}
+
+impl Run {
+    fn new(seed: u64) -> Run {
+        let catalog = Arc::new(ddl::parse(DDL).expect("a schema"));
+        let (store, follower) = (Store::new(catalog.clone()), Store::new(catalog));
+        Run { random: SmallRng::seed_from_u64(seed), store, follower }
+    }
+
+    /// A row of any of the tables; a keyed table's by chance one that is there.
+    fn row(&mut self, table: TableId) -> RowBuf {
+        let catalog = self.store.catalog().clone();
+        let definition = catalog.table(table);
+        let keys = if definition.name == "KEYED" { 90 } else { 4 };
+        let values = definition.columns.iter().map(|column| match column.name.to_lowercase().as_str() {
+            "k" => Value::BigInt(self.random.random_range(0..keys)),
+            "at" | "at2" => Value::Timestamp(self.random.random_range(0..3)),
+            "n" | "c" if column.column_type.is_integer() => Value::BigInt(self.random.random_range(0..9)),
+            "s" => {
+                let length = *[0, 1, 5, 40, 41].choose(&mut self.random).expect("there are some");
+                Value::Varchar(["a", "b"][self.random.random_range(0..2)].repeat(length))
+            }
+            _ => record::default_value(column, NOW_US),
+        });
+        let values: Vec<Value> = values.collect();
+        let converted = values.iter().zip(&definition.columns).map(|(value, column)| {
+            tollgate_schema::value::convert(value, column.column_type).expect("it fits")
+        });
+        let mut row = RowBuf::default();
+        let values: Vec<Value> = converted.collect();
+        record::encode_row(definition, &values, NOW_US, &mut row.fixed, &mut row.tail).expect("a row");
+        row
+    }
+
+    fn write(&mut self) {
+        let name = *["keyed", "heap", "history", "history"].choose(&mut self.random).expect("some");
+        let table = self.store.catalog().find(name).expect("it is there");
+        let row = self.row(table);
+        let rows: Vec<RowBuf> = self.store.scan(table).map(|row| row.row().to_buf()).collect();
+        let other = rows.choose(&mut self.random);
+        match (self.random.random_range(0..10), other) {
+            (0..4, Some(other)) => {
+                assert!(dynamic::delete_row(&mut self.store, table, other.as_ref()).expect("it can go"));
+                // Often it comes again at once, behind the others of its time, or where it was.
+                if self.random.random() {
+                    self.store.insert(table, other.as_ref()).expect("it was there before");
+                }
+            }
+            (4..7, Some(other)) if name == "keyed" => {
+                let key = [record::column_value(self.store.catalog().table(table), other.as_ref(), 0)];
+                let values = record::decode_row(self.store.catalog().table(table), row.as_ref());
+                _ = dynamic::update(&mut self.store, table, &key, &values, NOW_US);
+            }
+            _ => _ = self.store.insert(table, row.as_ref()),
+        }
+    }
+
+    /// Some writes, of which some are undone.
+    fn work(&mut self, writes: usize) {
+        for _ in 0..writes {
+            let mark = self.store.mark();
+            self.write();
+            if self.random.random_range(0..5) == 0 {
+                (0..3).for_each(|_| self.write());
+                self.store.rollback_to(mark);
+            }
+        }
+        if self.random.random() {
+            self.commit();
+        }
+    }
+
+    fn commit(&mut self) {
+        self.follower.apply(&self.store.take_effects()).expect("effects of a store");
+        self.store.release_to(self.store.mark());
+        assert_eq!(self.follower.state_digest(), self.store.state_digest());
+    }
+
+    /// The store remembers what is written, and takes some of it in from time to time.
+    fn follow(&mut self, preparation: &mut Preparation) {
+        preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows fit");
+        self.work(20);
+        preparation.follow(&mut self.store);
+        for _ in 0..self.random.random_range(0..3) {
+            self.work(20);
+            preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows fit");
+        }
+        self.take_in_written(preparation);
+    }
+
+    fn take_in_written(&mut self, preparation: &mut Preparation) {
+        for _ in 0..self.random.random_range(0..9) {
+            self.work(10);
+            let counts = RowCounts { written: 7, unlisted: self.random.random_range(0..2) };
+            preparation.take_in_written(&mut self.store, counts).expect("all rows fit");
+        }
+        self.work(5);
+    }
+
+    fn take_in_views(&mut self, preparation: &mut Preparation) {
+        for _ in 0..self.random.random_range(0..5) {
+            preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows fit");
+            let writes = *[0, 1, 10, 100].choose(&mut self.random).expect("there are some");
+            self.work(writes);
+        }
+        if self.random.random() {
+            self.follow(preparation);
+        }
+    }
+
+    fn change(&mut self, statement: &str) {
+        let before = self.store.catalog().clone();
+        let after = changed(&before, statement);
+        let preparation = Preparation::new(&before, &after, NOW_US);
+        let Some(mut preparation) = preparation else {
+            assert_eq!(statement, "DROP INDEX clustering", "only that one is quick");
+            return;
+        };
+        if preparation.needs_views() {
+            self.take_in_views(&mut preparation);
+        } else {
+            assert!(preparation.follow(&mut self.store));
+            self.take_in_written(&mut preparation);
+        }
+        let mut expected = copy(&self.store);
+        expected.change_catalog(&after, NOW_US).expect("all rows fit");
+        let (digest, mark) = (self.store.state_digest(), self.store.mark());
+        let changed = self.store.change_catalog_prepared(&after, NOW_US, &mut preparation);
+        changed.expect("all rows fit");
+        assert_eq!(self.store.state_digest(), expected.state_digest(), "{statement}");
+        assert_eq!(self.store.catalog(), &after);
+        let is_undone = self.random.random();
+        if is_undone {
+            (0..30).for_each(|_| self.write());
+            self.store.rollback_to(mark);
+            assert_eq!(self.store.state_digest(), digest, "{statement} was undone");
+            // What was used is of no more use, and no harm.
+            let changed = self.store.change_catalog_prepared(&after, NOW_US, &mut preparation);
+            changed.expect("all rows fit");
+            assert_eq!(self.store.state_digest(), expected.state_digest(), "{statement}");
+        }
+        self.work(50);
+        self.commit();
+        let replaced = self.store.take_replaced();
+        assert!(replaced.is_some() || is_undone || statement.starts_with("CREATE VIEW"), "{statement}");
+        assert!(self.store.take_replaced().is_none());
+        // Indexes are as they would be if they were made now.
+        assert_eq!(copy(&self.store).state_digest(), self.store.state_digest());
+        self.check_indexes();
+    }
+
+    /// Every row is found by every index, and nothing else.
+    fn check_indexes(&self) {
+        use std::ops::Bound::Unbounded;
+        let (catalog, fresh) = (self.store.catalog(), copy(&self.store));
+        for (id, table) in (0..).zip(&catalog.tables).filter(|(_, table)| !table.is_view()) {
+            for index in 0..table.indexes.len() + table.uniques.len() {
+                let rows = |store: &Store| {
+                    let rows = store.index_range(id, index, Unbounded, Unbounded).map(|row| row.to_buf());
+                    let mut rows: Vec<_> = rows.map(|row| (row.fixed, row.tail)).collect();
+                    rows.sort();
+                    rows
+                };
+                assert_eq!(rows(&self.store), rows(&fresh), "index {index} of {}", table.name);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_prepared_change_is_the_same_change() {
+    for seed in 0..12 {
+        for statement in CHANGES {
+            let mut run = Run::new(seed);
+            run.work(300);
+            run.change(statement);
+        }
+    }
+}
+
+/// A store with two rows, and the change that is to come.
+fn small(statement: &str) -> (Store, Arc<Catalog>, Preparation) {
+    let ddl = "CREATE TABLE t (k INTEGER NOT NULL, n BIGINT, PRIMARY KEY (k))";
+    let mut store = Store::new(Arc::new(ddl::parse(ddl).expect("a schema")));
+    for k in [1, 2] {
+        insert(&mut store, k, k.into());
+    }
+    let after = changed(store.catalog(), statement);
+    let preparation = Preparation::new(store.catalog(), &after, NOW_US).expect("it has something to do");
+    (store, after, preparation)
+}
+
+fn insert(store: &mut Store, k: i32, n: i64) {
+    dynamic::insert(store, 0, &[Value::Integer(k), Value::BigInt(n)], NOW_US).expect("a new row");
+}
+
+#[test]
+fn what_does_not_fit_is_refused_by_a_view_or_in_the_transaction() {
+    let value = CatalogChangeError::Value { table: 0, column: 1 };
+    let duplicate = WriteError::Duplicate { table: 0, key: UniqueKey::Index(0) };
+    let cases = [
+        ("ALTER TABLE t ALTER COLUMN n SMALLINT", 1 << 40, value),
+        ("CREATE UNIQUE INDEX u ON t (n)", 2, duplicate.into()),
+    ];
+    for (statement, n, error) in cases {
+        for views_before in 0..2 {
+            for views_after in 0..2 {
+                let (mut store, after, mut preparation) = small(statement);
+                for _ in 0..views_before {
+                    assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(2));
+                }
+                insert(&mut store, 3, n);
+                for _ in 0..views_after {
+                    assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Err(error));
+                }
+                let (digest, effects) = (store.state_digest(), store.effect_bytes());
+                assert_eq!(store.change_catalog_prepared(&after, NOW_US, &mut preparation), Err(error));
+                assert_eq!((store.state_digest(), store.effect_bytes()), (digest, effects));
+                assert_ne!(store.catalog(), &after);
+            }
+        }
+    }
+}
+
+/// Two rows exchange what is unique, and a sum overflows only if one of two changes is looked at.
+#[test]
+fn rows_that_change_together_are_in_nobodys_way() {
+    let (mut store, after, mut preparation) =
+        small("CREATE UNIQUE INDEX u ON t (n); CREATE VIEW v AS SELECT SUM(n) FROM t");
+    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows fit");
+    let update = |store: &mut Store, k: i32, n: i64| {
+        let values = [Value::Integer(k), Value::BigInt(n)];
+        assert!(dynamic::update(store, 0, &[Value::Integer(k)], &values, NOW_US).expect("it can be changed"));
+    };
+    update(&mut store, 1, 2);
+    update(&mut store, 2, 1);
+    assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(2));
+    update(&mut store, 1, i64::MAX);
+    update(&mut store, 2, -5);
+    assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(2));
+    update(&mut store, 1, -7);
+    update(&mut store, 2, i64::MAX);
+    store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows fit");
+    let view = store.catalog().find("v").expect("it is there");
+    let sum = record::decode_row(store.catalog().table(view), store.scan(view).next().expect("one").row());
+    assert_eq!(sum, [Value::BigInt(i64::MAX - 7)]);
+}
+
+/// The store takes in a row as it is now, whose key another one had that is taken in later.
+#[test]
+fn a_row_waits_until_its_key_is_free() {
+    let (mut store, after, mut preparation) = small("ALTER TABLE t ADD COLUMN c BIGINT DEFAULT 7 NOT NULL");
+    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows fit");
+    assert!(preparation.follow(&mut store), "all its tables are followed");
+    preparation.catch_up(store.freeze(), &mut || ()).expect("all rows fit");
+    let update = |store: &mut Store, k: i32, new_k: i32| {
+        let values = [Value::Integer(new_k), Value::BigInt(0)];
+        assert!(dynamic::update(store, 0, &[Value::Integer(k)], &values, NOW_US).expect("it can be changed"));
+    };
+    update(&mut store, 1, 1);
+    update(&mut store, 2, 3);
+    update(&mut store, 1, 2);
+    let rows = |written| RowCounts { written, unlisted: 0 };
+    assert_eq!(preparation.take_in_written(&mut store, rows(1)), Ok(rows(2)), "the key is another row's");
+    assert_eq!(preparation.take_in_written(&mut store, rows(1)), Ok(rows(1)));
+    let mut expected = copy(&store);
+    expected.change_catalog(&after, NOW_US).expect("all rows fit");
+    store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows fit");
+    assert_eq!(store.state_digest(), expected.state_digest());
+}
+
+/// A row too wide for a page lies elsewhere, and may change there.
+#[test]
+fn changes_of_very_wide_rows_are_seen() {
+    let columns: String = (0..300).map(|n| format!(", c{n} DECIMAL")).collect();
+    let ddl = format!("CREATE TABLE t (k INTEGER NOT NULL{columns}, PRIMARY KEY (k))");
+    let mut store = Store::new(Arc::new(ddl::parse(&ddl).expect("a schema")));
+    let row = |k: i32, n: i64| {
+        let definition = ddl::parse(&ddl).expect("a schema").table(0).clone();
+        let n = tollgate_schema::value::convert(&Value::BigInt(n), definition.columns[1].column_type);
+        let mut values = vec![n.expect("it fits"); 301];
+        values[0] = Value::Integer(k);
+        let mut row = RowBuf::default();
+        record::encode_row(&definition, &values, 0, &mut row.fixed, &mut row.tail).expect("a row");
+        row
+    };
+    (0..9).for_each(|k| store.insert(0, row(k, 1).as_ref()).expect("a new row"));
+    let after = changed(store.catalog(), "ALTER TABLE t ADD COLUMN s VARCHAR(9) DEFAULT 's'");
+    let mut preparation = Preparation::new(store.catalog(), &after, 0).expect("it has something to do");
+    assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(9));
+    for n in 2..4 {
+        let id = store.find_int(0, 5).expect("it is there");
+        store.update_fixed(0, id, &row(5, n).fixed).expect("it can be changed");
+        assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(1));
+    }
+    let mut expected = copy(&store);
+    expected.change_catalog(&after, 0).expect("all rows fit");
+    store.change_catalog_prepared(&after, 0, &mut preparation).expect("all rows fit");
+    assert_eq!(store.state_digest(), expected.state_digest());
+}
+
+/// Keys move between pages that are taken in and pages that are not, for the numbers of rows are used again.
+#[test]
+fn a_table_of_many_pages_gets_a_column_without_a_view_while_it_is_written() {
+    let before = Arc::new(
+        ddl::parse("CREATE TABLE t (k INTEGER NOT NULL, s VARCHAR(9), h INTEGER HIDDEN, PRIMARY KEY (k))")
+            .unwrap(),
+    );
+    let after = changed(&before, "ALTER TABLE t ADD COLUMN c BIGINT DEFAULT 3");
+    for steps in 0..30 {
+        let (mut store, mut random) = (Store::new(before.clone()), SmallRng::seed_from_u64(steps));
+        let mut write = |store: &mut Store| {
+            let row = [
+                Value::Integer(random.random_range(0..4_000)),
+                Value::from(random.random::<u8>().to_string()),
+            ];
+            match random.random_range(0..3) {
+                0 => _ = dynamic::delete(store, 0, &row[..1]).unwrap(),
+                _ => dynamic::upsert(store, 0, &row, &[], NOW_US).unwrap(),
+            }
+        };
+        (0..4_000).for_each(|_| write(&mut store));
+        let mut preparation = Preparation::new(&before, &after, NOW_US).unwrap();
+        assert!(!preparation.needs_views() && preparation.follow(&mut store));
+        let only_written = RowCounts { unlisted: 0, ..RowCounts::ALL };
+        assert!(preparation.take_in_written(&mut store, only_written).unwrap().unlisted > 1_000);
+        for step in 0..steps {
+            let count = [20, 400][step as usize % 2];
+            let left = preparation.take_in_written(&mut store, RowCounts { written: count, unlisted: count });
+            let left = left.map(|left| left.written + left.unlisted).unwrap();
+            assert!((step > 0 || left > 1_000) && (step != 27 || left == 0), "{left} after step {step}");
+            (0..150).for_each(|_| write(&mut store));
+        }
+        let mut expected = copy(&store);
+        expected.change_catalog(&after, NOW_US).unwrap();
+        store.change_catalog_prepared(&after, NOW_US, &mut preparation).unwrap();
+        assert_eq!(store.state_digest(), expected.state_digest(), "after {steps} steps");
+    }
+}

@@ -1,0 +1,159 @@
+//! The global allocator: mimalloc, plus an estimate of the live heap size.
+//!
+//! A full node needs that estimate to accept writes again after rows are deleted. Resident memory does not
+//! shrink while pages are partly used, and mimalloc's release builds do not count live blocks.
+
+#![allow(unsafe_code, reason = "`GlobalAlloc` and mimalloc's options have no safe interface")]
+
+use std::{
+    alloc::{GlobalAlloc, Layout},
+    ffi::c_long,
+    sync::atomic::{AtomicUsize, Ordering},
+};
+
+/// The mimalloc allocator with heap accounting. Declare it as the `#[global_allocator]` of a server binary.
+pub struct Allocator(mimalloc::MiMalloc);
+
+/// The alignment of every mimalloc block. Requesting it explicitly is slower and often wastes a size class.
+const NATURAL_ALIGN: usize = align_of::<usize>();
+
+impl Allocator {
+    #[allow(clippy::new_without_default, reason = "it is made in a static")]
+    pub const fn new() -> Allocator {
+        Allocator(mimalloc::MiMalloc)
+    }
+}
+
+/// The heap is measured by sampling: every address that is a multiple of this stands for as many bytes while
+/// it is allocated. Small blocks rarely contain one, so they rarely touch the shared counter, and freeing a
+/// block subtracts exactly what allocating it added. A prime avoids the allocator's own alignments.
+const SAMPLE_BYTES: usize = 40_507;
+
+/// Estimated heap size, aligned to avoid false sharing.
+#[repr(align(128))]
+pub(crate) struct HeapBytes {
+    pub(crate) live: AtomicUsize,
+    pub(crate) peak: AtomicUsize,
+}
+
+pub(crate) static HEAP: HeapBytes = HeapBytes { live: AtomicUsize::new(0), peak: AtomicUsize::new(0) };
+
+#[inline]
+fn sampled_bytes(start: *mut u8, bytes: usize) -> Option<usize> {
+    let reach = (start.addr() % SAMPLE_BYTES).wrapping_add(bytes);
+    (reach >= SAMPLE_BYTES && !start.is_null()).then(|| reach - reach % SAMPLE_BYTES)
+}
+
+#[inline]
+fn record_free(start: *mut u8, bytes: usize) {
+    if let Some(sampled) = sampled_bytes(start, bytes) {
+        HEAP.live.fetch_sub(sampled, Ordering::Relaxed);
+    }
+}
+
+#[inline]
+fn record_allocation(start: *mut u8, bytes: usize) {
+    if let Some(sampled) = sampled_bytes(start, bytes) {
+        let live = HEAP.live.fetch_add(sampled, Ordering::Relaxed).wrapping_add(sampled);
+        HEAP.peak.fetch_max(live, Ordering::Relaxed);
+    }
+}
+
+// SAFETY: every method forwards to mimalloc and returns its result unchanged. The accounting never
+// dereferences a pointer, and an alignment is omitted only if every block has it.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
+        let start = unsafe {
+            match layout.align() <= NATURAL_ALIGN {
+                true => libmimalloc_sys::mi_malloc(layout.size()).cast(),
+                false => self.0.alloc(layout),
+            }
+        };
+        record_allocation(start, layout.size());
+        start
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
+        let start = unsafe { self.0.alloc_zeroed(layout) };
+        record_allocation(start, layout.size());
+        start
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, old: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
+        let start = unsafe { self.0.realloc(old, layout, bytes) };
+        if !start.is_null() {
+            record_free(old, layout.size());
+        }
+        record_allocation(start, bytes);
+        start
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
+        record_free(start, layout.size());
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
+        unsafe { self.0.dealloc(start, layout) }
+    }
+}
+
+/// Makes mimalloc retain freed memory for ten minutes, unless `MIMALLOC_PURGE_DELAY` overrides the default.
+/// Purging splits transparent huge pages, and every snapshot would fault its page copies in again.
+pub fn retain_freed_memory() {
+    /// `mi_option_purge_delay` in mimalloc 3; the bindings have no constant for it.
+    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+    const DEFAULT_MS: c_long = 1_000;
+    const RETAIN_MS: c_long = 600_000;
+    // SAFETY: both functions check the option number and access one integer in mimalloc's option table.
+    unsafe {
+        if libmimalloc_sys::mi_option_get(PURGE_DELAY) == DEFAULT_MS {
+            libmimalloc_sys::mi_option_set(PURGE_DELAY, RETAIN_MS);
+        }
+    }
+}
+
+/// Returns freed memory to the operating system without waiting for the purge delay.
+pub fn purge() {
+    // SAFETY: any thread may call these at any time; they release only memory that holds no live block.
+    unsafe {
+        libmimalloc_sys::mi_thread_init();
+        libmimalloc_sys::mi_collect(true);
+    }
+}
+
+/// Writes to `bytes` of heap memory and frees it, so that allocations reuse it without page faults until
+/// the purge delay expires.
+pub fn prefault(bytes: u64) {
+    const BLOCK_BYTES: usize = 1 << 20;
+    // A purge that is already scheduled would release these pages early.
+    purge();
+    let blocks: Vec<_> = (0..bytes).step_by(BLOCK_BYTES).map(|_| vec![1_u8; BLOCK_BYTES]).collect();
+    std::hint::black_box(blocks);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_are_aligned_and_no_larger_than_their_class() {
+        let allocator = Allocator::new();
+        for (bytes, align) in [(48, 8), (320, 8), (3, 8), (8, 16), (48, 64)] {
+            let layout = Layout::from_size_align(bytes, align).unwrap();
+            // SAFETY: no size is 0, and each block is asked about and freed once, with its layout.
+            unsafe {
+                for block in [(); 64].map(|()| allocator.alloc(layout)) {
+                    assert!(!block.is_null() && block.addr().is_multiple_of(align), "{layout:?}");
+                    let usable = libmimalloc_sys::mi_usable_size(block.cast());
+                    assert!(bytes < align || usable == bytes, "{usable} bytes for {layout:?}");
+                    allocator.dealloc(block, layout);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The only file that reads clocks and entropy. Everything that decides gets time as an argument.
+
+#![allow(clippy::disallowed_methods, reason = "this is the one place")]
+
+use crate::clock_guard::Reading;
+use std::{
+    sync::atomic::{AtomicI64, Ordering::Relaxed},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+const NO_LIMIT: i64 = i64::MAX;
+
+/// See [`limit_offset`].
+static OFFSET_MAX_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
+
+/// The offset of the server's [clock guard](crate::clock_guard). Other programs have none.
+static GUARD_OFFSET_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
+
+/// Returns microseconds since 1970-01-01 UTC. In a server this time does not follow jumps of the system
+/// clock, and in a cluster it does not run ahead of the other nodes.
+pub fn wall_us() -> i64 {
+    match OFFSET_MAX_US.load(Relaxed) {
+        NO_LIMIT => node_us(),
+        offset_us => node_us().min(stopwatch_us() as i64 + offset_us),
+    }
+}
+
+/// Returns this node's own time, which the nodes of a cluster compare.
+pub fn node_us() -> i64 {
+    match GUARD_OFFSET_US.load(Relaxed) {
+        NO_LIMIT => system_us(),
+        offset_us => reading().node_us(offset_us),
+    }
+}
+
+/// Returns whether the system clock agrees with node time. Nothing may be deleted for its age otherwise.
+pub fn is_trusted() -> bool {
+    let offset_us = GUARD_OFFSET_US.load(Relaxed);
+    offset_us == NO_LIMIT || reading().trusted_us(offset_us).is_some()
+}
+
+pub fn set_guard_offset(offset_us: i64) {
+    GUARD_OFFSET_US.store(offset_us, Relaxed);
+}
+
+/// Uses the boot clock, which is the same for all processes and keeps counting during a suspend.
+fn reading() -> Reading {
+    Reading { system_us: system_us(), monotonic_us: read(libc::CLOCK_BOOTTIME).as_micros() as i64 }
+}
+
+/// Returns a reading during which the thread was not descheduled, which would look like a jump.
+pub fn exact_reading() -> Reading {
+    loop {
+        let (before, now) = (reading(), reading());
+        if now.monotonic_us - before.monotonic_us < 10_000 {
+            return now;
+        }
+    }
+}
+
+/// From now on [`wall_us`] is at most so far ahead of [`stopwatch_us`].
+pub fn limit_offset(offset_max_us: Option<i64>) {
+    let offset_max_us = offset_max_us.unwrap_or(NO_LIMIT);
+    // All threads read it, and a store would take it from their caches.
+    if OFFSET_MAX_US.load(Relaxed) != offset_max_us {
+        OFFSET_MAX_US.store(offset_max_us, Relaxed);
+    }
+}
+
+/// Microseconds since 1970-01-01 UTC, whatever the system says: for what is compared with the
+/// clocks of other machines.
+pub fn system_us() -> i64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
+    i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX)
+}
+
+/// A point on the monotonic clock, for durations.
+pub fn now() -> Instant {
+    Instant::now()
+}
+
+/// Since some point in this process's life.
+fn stopwatch() -> Duration {
+    static ZERO: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
+    ZERO.get_or_init(Instant::now).elapsed()
+}
+
+/// The stopwatch in nanoseconds, for durations.
+pub fn stopwatch_ns() -> u64 {
+    stopwatch().as_nanos() as u64
+}
+
+/// The same in microseconds: the clock that calls arrive by.
+pub fn stopwatch_us() -> u64 {
+    stopwatch().as_micros() as u64
+}
+
+/// A seed that differs from run to run.
+pub fn entropy() -> u64 {
+    use std::hash::{BuildHasher, Hasher};
+    let mut hasher = std::hash::RandomState::new().build_hasher();
+    hasher.write_i64(wall_us());
+    hasher.finish()
+}
+
+/// Bytes that nobody can guess, from the system's generator.
+pub fn secret() -> [u8; 32] {
+    let random = ring::rand::generate(&ring::rand::SystemRandom::new());
+    random.expect("the system has random bytes").expose()
+}
+
+/// How long the calling thread has had a processor.
+pub(crate) fn thread_time() -> Duration {
+    read(libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
+/// The same of all threads together.
+pub(crate) fn process_time() -> Duration {
+    read(libc::CLOCK_PROCESS_CPUTIME_ID)
+}
+
+#[allow(unsafe_code, reason = "the standard library has no call for it")]
+fn read(clock: libc::clockid_t) -> Duration {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: clock_gettime writes one timespec.
+    let outcome = unsafe { libc::clock_gettime(clock, &raw mut time) };
+    match outcome {
+        0 => Duration::new(time.tv_sec as u64, time.tv_nsec as u32),
+        _ => Duration::ZERO,
+    }
+}

@@ -1,0 +1,85 @@
+//! Lets other processes distinguish a crash of this one from a kill. On a stack overflow, a failed
+//! allocation, an abort or a fatal panic, the dying thread writes one byte to each registered socket.
+
+#![allow(unsafe_code, reason = "the standard library has no signal handlers")]
+
+use libc::{c_int, c_void};
+use std::{
+    os::fd::{AsRawFd, BorrowedFd},
+    sync::{
+        OnceLock,
+        atomic::{AtomicI32, Ordering::SeqCst},
+    },
+};
+
+/// Maximum number of registered sockets.
+pub const SOCKETS_MAX: usize = 256;
+
+/// No TLS record starts with this byte.
+const NOTICE: u8 = b'!';
+const UNUSED: c_int = -1;
+const SIGNALS: [c_int; 6] =
+    [libc::SIGSEGV, libc::SIGBUS, libc::SIGILL, libc::SIGFPE, libc::SIGTRAP, libc::SIGABRT];
+
+static SOCKETS: [AtomicI32; SOCKETS_MAX] = [const { AtomicI32::new(UNUSED) }; SOCKETS_MAX];
+static PREVIOUS_ACTIONS: OnceLock<[(c_int, libc::sigaction); SIGNALS.len()]> = OnceLock::new();
+
+/// A socket that is notified of a crash until this value is dropped.
+pub struct Registration<'a>(&'static AtomicI32, BorrowedFd<'a>);
+
+/// Registers a nonblocking socket. Returns `None` if too many are registered.
+pub fn register(socket: BorrowedFd<'_>) -> Option<Registration<'_>> {
+    PREVIOUS_ACTIONS.get_or_init(|| SIGNALS.map(|signal| (signal, install(signal))));
+    let claim = |slot: &&AtomicI32| slot.compare_exchange(UNUSED, socket.as_raw_fd(), SeqCst, SeqCst).is_ok();
+    SOCKETS.iter().find(claim).map(|slot| Registration(slot, socket))
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.compare_exchange(self.1.as_raw_fd(), UNUSED, SeqCst, SeqCst);
+    }
+}
+
+/// Notifies the registered sockets. It is async-signal-safe.
+pub fn notify() {
+    for socket in SOCKETS.iter().map(|slot| slot.swap(UNUSED, SeqCst)).filter(|&socket| socket != UNUSED) {
+        // SAFETY: the buffer holds one byte. On a descriptor that was just closed, the call only fails.
+        unsafe { libc::send(socket, [NOTICE].as_ptr().cast(), 1, libc::MSG_DONTWAIT) };
+    }
+}
+
+/// Checks the other end of a registered socket without blocking. Returns `None` while it is connected and
+/// silent, and otherwise whether the process crashed.
+pub fn has_crashed(socket: &std::net::TcpStream) -> Option<bool> {
+    let mut byte = [0];
+    match socket.peek(&mut byte) {
+        Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => None,
+        _ => Some(byte == [NOTICE]),
+    }
+}
+
+fn install(signal: c_int) -> libc::sigaction {
+    // SAFETY: all zeros is a valid `sigaction`, and the handler has the signature that SA_SIGINFO requires.
+    unsafe {
+        let [mut action, mut previous]: [libc::sigaction; 2] = std::mem::zeroed();
+        action.sa_sigaction = handle as *const () as usize;
+        action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK | libc::SA_RESETHAND;
+        libc::sigaction(signal, &action, &mut previous);
+        previous
+    }
+}
+
+extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _context: *mut c_void) {
+    notify();
+    // SAFETY: the kernel passes a valid `info`, and `sigaction` and `raise` are async-signal-safe.
+    unsafe {
+        if matches!(signal, libc::SIGSEGV | libc::SIGBUS) && (*info).si_code > 0 {
+            // The instruction faults again, and the standard library's handler reports a stack overflow.
+            for (signal, previous) in PREVIOUS_ACTIONS.get().into_iter().flatten() {
+                libc::sigaction(*signal, previous, std::ptr::null_mut());
+            }
+        } else {
+            libc::raise(signal);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The settings shared by all HTTP clients: trusted CAs, proxies, redirects and retries.
+
+use super::url::Url;
+use reqwest::{ClientBuilder, blocking, redirect, retry};
+use rustls::{ClientConfig, RootCertStore, crypto::ring};
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+/// Detects an unreachable host long before the timeout of a large request expires.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Creates a client for the server at `url` that reuses its connections. `timeout` applies to the wait for
+/// the response headers and to each read of the body. The client must not be used on an async runtime.
+pub fn blocking_client(
+    url: &Url,
+    tls: Option<&ClientConfig>,
+    timeout: Duration,
+) -> io::Result<blocking::Client> {
+    blocking::ClientBuilder::from(builder(url, tls)?).timeout(timeout).build().map_err(io::Error::other)
+}
+
+/// Configures a client for the server at `url`. Without `tls`, it trusts the system's CA certificates.
+pub(super) fn builder(url: &Url, tls: Option<&ClientConfig>) -> io::Result<ClientBuilder> {
+    let tls: ClientConfig = tls.cloned().map_or_else(|| default_tls(url), Ok)?;
+    let builder = ClientBuilder::new()
+        .tls_backend_preconfigured(tls)
+        .connect_timeout(CONNECT_TIMEOUT)
+        // A redirect could send secrets in custom headers or in the body to another host.
+        .redirect(redirect::Policy::none())
+        // Only the caller knows whether a request is idempotent.
+        .retry(retry::never());
+    Ok(if url.is_local() { builder.no_proxy() } else { builder })
+}
+
+/// Unlike reqwest's default configuration, this allows plain HTTP on a system without CA certificates.
+fn default_tls(url: &Url) -> io::Result<ClientConfig> {
+    // Plain HTTP to a remote host may go through a proxy that uses TLS.
+    let may_use_tls = url.is_https || !url.is_local();
+    let roots = if may_use_tls { system_roots() } else { Arc::new(RootCertStore::empty()) };
+    if url.is_https && roots.is_empty() {
+        return Err(io::Error::other(
+            "no CA certificates found: install ca-certificates, or set SSL_CERT_FILE or SSL_CERT_DIR",
+        ));
+    }
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// Returns the valid certificates of the system's CA store. An empty result is not cached, so that installing
+/// the store does not require a restart.
+fn system_roots() -> Arc<RootCertStore> {
+    static ROOTS: OnceLock<Arc<RootCertStore>> = OnceLock::new();
+    if let Some(roots) = ROOTS.get() {
+        return roots.clone();
+    }
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let roots = Arc::new(roots);
+    if roots.is_empty() { roots } else { ROOTS.get_or_init(|| roots).clone() }
+}

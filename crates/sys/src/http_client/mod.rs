@@ -1,0 +1,151 @@
+//! Outgoing HTTP and HTTPS requests, built on reqwest.
+//!
+//! [`Client`] calls external services, such as object stores and identity providers, with a timeout and a
+//! response size limit. [`blocking_client`] serves the command-line tools. Errors never include headers or
+//! query strings, which may contain secrets.
+
+mod builder;
+mod url;
+
+#[cfg(test)]
+mod tests;
+
+pub use builder::blocking_client;
+pub use url::Url;
+
+use crate::tls::{self, TlsError};
+use bytes::Bytes;
+use reqwest::header::{self, HeaderMap};
+use rustls::ClientConfig;
+use std::{error::Error, path::Path, sync::Arc, time::Duration};
+
+/// An HTTP request. `Host` and `Content-Length` are added when it is sent.
+#[derive(Clone)]
+pub struct Request {
+    pub method: String,
+    pub url: Url,
+    pub headers: Vec<(String, String)>,
+    pub body: Bytes,
+    /// Timeout for the whole exchange.
+    pub time_max: Duration,
+    /// Size limit of the response body.
+    pub answer_bytes_max: usize,
+}
+
+impl Request {
+    /// Creates a request without headers or body, with limits suitable for a small response.
+    pub fn new(method: &str, url: Url) -> Request {
+        Request {
+            method: method.to_string(),
+            url,
+            headers: Vec::new(),
+            body: Bytes::new(),
+            time_max: Duration::from_secs(10),
+            answer_bytes_max: 4 << 20,
+        }
+    }
+
+    pub fn header(mut self, name: &str, value: &str) -> Request {
+        self.headers.push((name.to_string(), value.to_string()));
+        self
+    }
+
+    pub fn body(self, body: impl Into<Bytes>) -> Request {
+        Request { body: body.into(), ..self }
+    }
+}
+
+/// An HTTP response with any status.
+#[derive(Debug)]
+pub struct Response {
+    pub status: u16,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+/// The reason a request failed. The caller adds the service's name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RequestError(String);
+
+impl From<reqwest::Error> for RequestError {
+    fn from(error: reqwest::Error) -> RequestError {
+        let error = error.without_url();
+        let cause = match error.is_connect() && error.is_timeout() {
+            true => "the connection attempt timed out".to_string(),
+            false => root_cause(&error),
+        };
+        match error.proxy_url() {
+            Some(proxy) => RequestError(format!("proxy {}: {cause}", proxy.origin().ascii_serialization())),
+            None => RequestError(cause),
+        }
+    }
+}
+
+/// Returns the message of the innermost error. The outer ones only name layers of the HTTP stack.
+pub fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}
+
+/// A client for an external service, usable from any Tokio runtime with IO and time enabled.
+///
+/// Each request opens its own connection. A pooled connection makes progress only while the runtime that
+/// opened it is running, and several callers run theirs only for the duration of a call.
+pub struct Client {
+    tls: Option<Arc<ClientConfig>>,
+}
+
+impl Client {
+    /// Creates a client that trusts only the CA certificates in the PEM file `authorities`, or the system's
+    /// if no file is given.
+    pub fn new(authorities: Option<&Path>) -> Result<Client, TlsError> {
+        Ok(Client { tls: authorities.map(tls::client_config).transpose()? })
+    }
+
+    /// Sends the request once and reads the whole response.
+    pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
+        let time_max = request.time_max;
+        let response = tokio::time::timeout(time_max, self.exchange(request)).await;
+        response.map_err(|_| RequestError(format!("it did not answer within {} s", time_max.as_secs())))?
+    }
+
+    /// Like [`Client::send`], for threads without a runtime.
+    pub fn send_blocking(&self, request: Request) -> Result<Response, RequestError> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| RequestError(error.to_string()))?;
+        let response = runtime.block_on(self.send(request));
+        // Dropping the runtime would wait for a stalled DNS lookup.
+        runtime.shutdown_background();
+        response
+    }
+
+    async fn exchange(&self, request: Request) -> Result<Response, RequestError> {
+        let Request { method, url, headers, body, answer_bytes_max, .. } = request;
+        let client = builder::builder(&url, self.tls.as_deref());
+        let client =
+            client.map_err(|error| RequestError(error.to_string()))?.pool_max_idle_per_host(0).build()?;
+        let target = url.to_reqwest().map_err(|error| RequestError(format!("the URL {error}")))?;
+        let verb = method.parse().map_err(|_| RequestError(format!("invalid HTTP method {method:?}")))?;
+        // S3 signatures cover the host as it was configured, before normalization.
+        let mut request = client.request(verb, target).header(header::HOST, url.authority());
+        // hyper omits the length of an empty body, but some servers require it for these methods.
+        if body.is_empty() && ["POST", "PUT"].contains(&method.as_str()) {
+            request = request.header(header::CONTENT_LENGTH, "0");
+        }
+        for (name, value) in headers {
+            request = request.header(name, value);
+        }
+        let mut response = request.body(body).send().await?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await? {
+            if body.len() + chunk.len() > answer_bytes_max {
+                return Err(RequestError(format!(
+                    "the response exceeds the length limit of {answer_bytes_max} bytes"
+                )));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        let headers = std::mem::take(response.headers_mut());
+        Ok(Response { status: response.status().as_u16(), headers, body: body.into() })
+    }
+}

@@ -1,0 +1,110 @@
+//! Validated URLs of outgoing requests.
+
+use hyper::Uri;
+use std::{fmt, net::IpAddr, str::FromStr};
+
+/// An `http` or `https` URL without a user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Url {
+    pub is_https: bool,
+    /// An IPv6 address has its brackets.
+    pub host: String,
+    pub port: u16,
+    /// Escaped, as it is sent; it begins with `/`.
+    pub path: String,
+    /// Escaped, without the `?`; empty: there is none.
+    pub query: String,
+}
+
+/// Why a text is no [`Url`]. It never repeats the text, which may have a password in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UrlError {
+    #[error("must begin with http:// or https://")]
+    Scheme,
+    #[error("is no URL such as https://host:port/path")]
+    Malformed,
+    #[error("may not have a user or a password in it")]
+    User,
+    #[error("must not contain a backslash, or `.` or `..` as a path segment")]
+    Traversal,
+}
+
+impl FromStr for Url {
+    type Err = UrlError;
+
+    fn from_str(text: &str) -> Result<Url, UrlError> {
+        let is_https = match text.split_once("://") {
+            Some(("http", _)) => false,
+            Some(("https", _)) => true,
+            _ => return Err(UrlError::Scheme),
+        };
+        let uri: Uri = text.parse().map_err(|_| UrlError::Malformed)?;
+        let authority = uri.authority().filter(|found| !found.host().is_empty());
+        let authority = authority.ok_or(UrlError::Malformed)?;
+        if authority.as_str().contains('@') {
+            return Err(UrlError::User);
+        }
+        let port = match authority.as_str() == authority.host() {
+            true => usual_port(is_https),
+            false => authority.port_u16().ok_or(UrlError::Malformed)?,
+        };
+        let (host, path) = (authority.host().to_string(), uri.path().to_string());
+        Ok(Url { is_https, host, port, path, query: uri.query().unwrap_or_default().to_string() })
+    }
+}
+
+fn usual_port(is_https: bool) -> u16 {
+    if is_https { 443 } else { 80 }
+}
+
+impl Url {
+    /// With an escaped path, which begins with `/`, behind its own, and with this query.
+    pub fn join(&self, path: &str, query: &str) -> Url {
+        let path = format!("{}{path}", self.path.trim_end_matches('/'));
+        Url { path, query: query.to_string(), ..self.clone() }
+    }
+
+    /// Whether nobody between here and there can read or change what is said.
+    pub fn is_private(&self) -> bool {
+        self.is_https || ["localhost", "127.0.0.1", "[::1]"].contains(&self.host.as_str())
+    }
+
+    /// What the header `Host` says.
+    pub fn authority(&self) -> String {
+        match self.port == usual_port(self.is_https) {
+            true => self.host.clone(),
+            false => format!("{}:{}", self.host, self.port),
+        }
+    }
+
+    /// Returns whether the host is a loopback or wildcard address, which a proxy would resolve to itself.
+    pub(super) fn is_local(&self) -> bool {
+        match self.host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),
+            Err(_) => self.host.trim_end_matches('.').eq_ignore_ascii_case("localhost"),
+        }
+    }
+
+    /// Converts to reqwest's URL type.
+    ///
+    /// # Errors
+    /// Rejects paths that reqwest would normalize to another resource, since segments can be user input.
+    pub fn to_reqwest(&self) -> Result<reqwest::Url, UrlError> {
+        let path = self.path.to_ascii_lowercase().replace("%2e", ".");
+        if path.contains('\\') || path.split('/').any(|segment| matches!(segment, "." | "..")) {
+            return Err(UrlError::Traversal);
+        }
+        let scheme = if self.is_https { "https" } else { "http" };
+        let separator = if self.query.is_empty() { "" } else { "?" };
+        let text = format!("{scheme}://{}{}{separator}{}", self.authority(), self.path, self.query);
+        text.parse().map_err(|_| UrlError::Malformed)
+    }
+}
+
+/// For messages, so without the query.
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.is_https { "https" } else { "http" };
+        write!(f, "{scheme}://{}{}", self.authority(), self.path.trim_end_matches('/'))
+    }
+}

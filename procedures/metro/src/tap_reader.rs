@@ -1,0 +1,106 @@
+//! What a row of `card_events` means to people, for the pages that tell why a card was refused.
+
+use crate::{
+    metro::{CardEventsRef, CardsRef, StationsRef},
+    tap::{ACCEPTED, ENTRY, EXIT, REJECTED, money},
+    validate_entry::{Check, PAY_PER_RIDE},
+};
+use serde_json::json;
+use tollgate_procedures::transaction::Outcome;
+use tollgate_rules::casework::histories::{EventReader, EventRecord};
+use tollgate_schema::{
+    row::RowRef,
+    value::{Value, timestamp::date_of},
+};
+use tollgate_storage::Store;
+
+pub(crate) struct TapReader;
+
+/// In the order in which they are made: what is said if a tap passed one, and if it failed.
+const CHECKS: [(Check, &str, &str); 4] = [
+    (Check::Known, "The card was known", "The card was not known"),
+    (Check::Enabled, "It was enabled", "The card was disabled"),
+    (Check::Balance, PAID, "The balance was less than the fare"),
+    (Check::Validity, PAID, "The card had expired"),
+];
+
+/// A card has either a balance or an end, so only one of these two checks is made.
+const PAID: &str = "Its balance or its pass covered the fare";
+
+fn find<'a>(store: &'a Store, table: &str, key: i64) -> Option<RowRef<'a>> {
+    let table = store.catalog().find(table)?;
+    Some(store.row(table, store.find_int(table, key)?))
+}
+
+impl EventReader for TapReader {
+    fn table(&self) -> &'static str {
+        "card_events"
+    }
+
+    fn outcome(&self, event: RowRef<'_>) -> Outcome {
+        let tap = CardEventsRef::from(event);
+        match tap.accept() {
+            _ if tap.activity_code() != ENTRY => Outcome::None,
+            ACCEPTED => Outcome::Accept,
+            REJECTED => Outcome::Reject,
+            _ => Outcome::Block,
+        }
+    }
+
+    fn record(&self, store: &Store, event: RowRef<'_>) -> EventRecord {
+        let tap = CardEventsRef::from(event);
+        let station = find(store, "stations", tap.station_id().into()).map(StationsRef::from);
+        let station = station.and_then(|station| station.name().map(str::to_string));
+        let station = station.unwrap_or_else(|| format!("station {}", tap.station_id()));
+        let activity = match tap.activity_code() {
+            ENTRY => "entry",
+            EXIT => "exit",
+            _ => "purchase",
+        };
+        let failed = CHECKS.iter().position(|(check, ..)| *check as i32 == tap.ride());
+        let (passed, refusal) = match (self.outcome(event), failed) {
+            (Outcome::None, _) => (0, None),
+            (Outcome::Reject, Some(failed)) => (failed.min(2), Some(CHECKS[failed].2)),
+            // A row that was loaded, or written by an older version, does not say which.
+            (Outcome::Reject, None) => {
+                (0, Some("The card was unknown, disabled, expired or short of the fare"))
+            }
+            _ => (3, None),
+        };
+        EventRecord {
+            what: format!("{activity} at {station}"),
+            values: json!({ "station": station, "what": activity, "charged": money(tap.amount()) }),
+            passed: CHECKS[..passed].iter().map(|(_, passed, _)| passed.to_string()).collect(),
+            refusal: refusal.map(str::to_string),
+        }
+    }
+
+    fn description(&self, store: &Store, key: &Value) -> Option<String> {
+        let card = CardsRef::from(find(store, "cards", key.as_integer()?)?);
+        let kind = match card.expires().map(date_of) {
+            _ if card.card_type() == PAY_PER_RIDE => format!("pay per ride, {} left", money(card.balance())),
+            Some(end) => format!("unlimited until {}-{:02}-{:02}", end.year, end.month, end.day),
+            None => "unlimited, but never made valid".to_string(),
+        };
+        Some(format!("{kind}, {}", if card.enabled() == 0 { "disabled" } else { "enabled" }))
+    }
+
+    fn columns_shown(&self) -> &'static [(&'static str, &'static str)] {
+        &[
+            ("card_events", "station_id"),
+            ("card_events", "activity_code"),
+            ("card_events", "amount"),
+            ("stations", "name"),
+            ("cards", "card_type"),
+            ("cards", "balance"),
+            ("cards", "expires"),
+            ("cards", "enabled"),
+        ]
+    }
+
+    fn sources(&self, store: &Store) -> (&'static str, Vec<Value>) {
+        let stations = store.catalog().find("stations").into_iter().flat_map(|table| store.scan(table));
+        let ids = stations.map(|station| Value::SmallInt(StationsRef::from(station.row()).station_id()));
+        ("card_events_by_station", ids.collect())
+    }
+}

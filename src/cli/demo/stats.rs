@@ -1,0 +1,58 @@
+//! What the server in this process says of itself and of the metro's rules.
+
+use super::{exported::Exported, node_stats::NodeStats};
+use crate::cli::output::grouped;
+use serde_json::{Map, Value as Json, json};
+use tollgate_services::status::{calls::CallStatus, node_status::NodeStatus};
+
+/// Read at one moment.
+#[derive(Clone, Debug, Default)]
+pub(super) struct DemoStats {
+    pub(super) node: NodeStats,
+    /// How often each rule hit that entries are judged by.
+    pub(super) fraud_by_rule: Vec<(String, u64)>,
+    pub(super) exported: Option<Exported>,
+}
+
+/// The rules that the metro's procedures ask.
+fn fraud_by_rule(calls: &CallStatus) -> Vec<(String, u64)> {
+    let rules = calls.procedures.iter().flat_map(|procedure| &procedure.rules);
+    rules.map(|rule| (rule.rule.clone(), rule.hits)).collect()
+}
+
+impl DemoStats {
+    pub(super) fn of(status: &NodeStatus) -> DemoStats {
+        DemoStats {
+            node: NodeStats::of(status),
+            fraud_by_rule: fraud_by_rule(&status.calls),
+            exported: Exported::of(&status.exports),
+        }
+    }
+
+    pub(super) fn rules_text(&self) -> String {
+        let rules = self.fraud_by_rule.iter();
+        let texts: Vec<String> =
+            rules.map(|(name, count)| format!("{} {}", name.replace('_', " "), grouped(*count))).collect();
+        texts.join(", ")
+    }
+
+    /// The end of the summary.
+    pub(super) fn text(&self) -> String {
+        let mut text = format!("fraud by rule: {}\n{}", self.rules_text(), self.node.text());
+        if let Some(exported) = &self.exported {
+            text.push_str(&format!("export: {}\n", exported.text()));
+        }
+        text
+    }
+
+    pub(super) fn json(&self) -> Map<String, Json> {
+        let rules = self.fraud_by_rule.iter();
+        let rules: Map<String, Json> = rules.map(|(name, count)| (name.clone(), json!(count))).collect();
+        let mut facts = Map::from_iter([("fraud_by_rule".to_string(), Json::Object(rules))]);
+        facts.extend(self.node.json());
+        if let Some(exported) = &self.exported {
+            facts.insert("export".to_string(), exported.json());
+        }
+        facts
+    }
+}
