@@ -12,18 +12,39 @@ use std::{
 /// Detects an unreachable host long before the timeout of a large request expires.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Creates a client for the server at `url` that reuses its connections. `timeout` applies to the wait for
+/// The kind of server that a client connects to.
+#[derive(Clone, Copy)]
+pub(super) enum Peer {
+    /// A Tollgate node.
+    Node,
+    /// An external service, such as an object store.
+    Service,
+}
+
+impl Peer {
+    /// Returns whether requests to `url` ignore the proxy environment variables.
+    pub(super) fn bypasses_proxy(self, url: &Url) -> bool {
+        match self {
+            Peer::Node => url.is_local(),
+            // Unencrypted credentials meant for this host must not leave it.
+            Peer::Service => url.is_local() && !url.is_https,
+        }
+    }
+}
+
+/// Creates a client for the node at `url` that reuses its connections. `timeout` applies to the wait for
 /// the response headers and to each read of the body. The client must not be used on an async runtime.
 pub fn blocking_client(
     url: &Url,
     tls: Option<&ClientConfig>,
     timeout: Duration,
 ) -> io::Result<blocking::Client> {
-    blocking::ClientBuilder::from(builder(url, tls)?).timeout(timeout).build().map_err(io::Error::other)
+    let builder = builder(url, tls, Peer::Node)?;
+    blocking::ClientBuilder::from(builder).timeout(timeout).build().map_err(io::Error::other)
 }
 
 /// Configures a client for the server at `url`. Without `tls`, it trusts the system's CA certificates.
-pub(super) fn builder(url: &Url, tls: Option<&ClientConfig>) -> io::Result<ClientBuilder> {
+pub(super) fn builder(url: &Url, tls: Option<&ClientConfig>, peer: Peer) -> io::Result<ClientBuilder> {
     let tls: ClientConfig = tls.cloned().map_or_else(|| default_tls(url), Ok)?;
     let builder = ClientBuilder::new()
         .tls_backend_preconfigured(tls)
@@ -32,7 +53,7 @@ pub(super) fn builder(url: &Url, tls: Option<&ClientConfig>) -> io::Result<Clien
         .redirect(redirect::Policy::none())
         // Only the caller knows whether a request is idempotent.
         .retry(retry::never());
-    Ok(if url.is_local() { builder.no_proxy() } else { builder })
+    Ok(if peer.bypasses_proxy(url) { builder.no_proxy() } else { builder })
 }
 
 /// Unlike reqwest's default configuration, this allows plain HTTP on a system without CA certificates.

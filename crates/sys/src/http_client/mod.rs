@@ -121,7 +121,7 @@ impl Client {
 
     async fn exchange(&self, request: Request) -> Result<Response, RequestError> {
         let Request { method, url, headers, body, answer_bytes_max, .. } = request;
-        let client = builder::builder(&url, self.tls.as_deref());
+        let client = builder::builder(&url, self.tls.as_deref(), builder::Peer::Service);
         let client =
             client.map_err(|error| RequestError(error.to_string()))?.pool_max_idle_per_host(0).build()?;
         let target = url.to_reqwest().map_err(|error| RequestError(format!("the URL {error}")))?;

@@ -1,6 +1,6 @@
 //! The client against a server that answers once, rightly or not.
 
-use super::{url::UrlError, *};
+use super::{builder::Peer, url::UrlError, *};
 use rcgen::{CertificateParams, KeyPair};
 use std::net::SocketAddr;
 use tokio::{
@@ -144,4 +144,12 @@ fn local_hosts_are_recognized() {
     let is_local = |host: &str| format!("http://{host}").parse::<Url>().unwrap().is_local();
     assert_eq!(["LocalHost", "127.0.0.2", "[::1]", "0.0.0.0"].map(is_local), [true; 4]);
     assert_eq!(["localhost.example.com", "10.0.0.1"].map(is_local), [false; 2]);
+}
+
+#[test]
+fn loopback_services_bypass_the_proxy_only_over_plain_http() {
+    let urls = ["http://127.0.0.1", "https://127.0.0.1", "http://10.0.0.1", "https://10.0.0.1"];
+    let bypasses = |peer: Peer| urls.map(|url| peer.bypasses_proxy(&url.parse::<Url>().unwrap()));
+    assert_eq!(bypasses(Peer::Service), [true, false, false, false]);
+    assert_eq!(bypasses(Peer::Node), [true, true, false, false]);
 }
