@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use rustls::{ClientConfig, RootCertStore};
+use tollgate_sys::http_client::{Url, blocking_client};
 
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 
@@ -16,13 +16,8 @@ pub(crate) fn request(
     path: &str,
     timeout: Duration,
 ) -> anyhow::Result<String> {
-    // TLS is not used, but reqwest's default configuration would require a system CA store.
-    let tls = ClientConfig::builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth();
-    let client = reqwest::blocking::Client::builder()
-        .tls_backend_preconfigured(tls)
-        .no_proxy()
-        .timeout(timeout)
-        .build()?;
+    let base: Url = format!("http://{address}").parse()?;
+    let client = blocking_client(&base, None, timeout)?;
     let response = client.request(method.parse()?, format!("http://{address}{path}")).send()?;
     let status = response.status();
     let body =
