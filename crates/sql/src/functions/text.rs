@@ -23,6 +23,11 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("substring substr", "text, bigint, bigint? -> text", |a| {
         text(substring(a[0].as_str(), a[1].integer(), a.get(2).map(Datum::integer)))
     }),
+    // PostgreSQL rejects a negative length.
+    ("_substring", "text, bigint, bigint? -> text", |a| {
+        a.get(2).map(count).transpose()?;
+        text(substring(a[0].as_str(), a[1].integer(), a.get(2).map(Datum::integer)))
+    }),
     ("left", "text, bigint -> text", |a| text(substring(a[0].as_str(), 1, Some(count(&a[1])?)))),
     ("right", "text, bigint -> text", |a| {
         text(substring(a[0].as_str(), length(a[0].as_str()) - count(&a[1])? + 1, None))

@@ -2,7 +2,7 @@
 //! both.
 
 use super::Database;
-use crate::{PlanContext, Script, Statement, plan};
+use crate::{Conventions, PlanContext, Script, Statement, plan};
 use tollgate_schema::value::Value;
 use tollgate_storage::dynamic;
 
@@ -132,5 +132,18 @@ fn date_parts_agree() {
         WEEK WEEK_OF_YEAR WEEKDAY HOUR MINUTE SECOND";
     for part in parts.split_whitespace() {
         check(&[TIME], &format!("{part}(a); EXTRACT({part} FROM a); EXTRACT({part}, a)"));
+    }
+}
+
+#[test]
+fn negative_substring_length_fails_only_under_postgresql_conventions() {
+    let mut database = Database::new("CREATE TABLE t (a INTEGER)", 1);
+    for call in ["SUBSTRING('abc', 2, -1)", "SUBSTR('abc', 2, -1)", "SUBSTRING('abc' FROM 2 FOR -1)"] {
+        let query = format!("SELECT {call}");
+        database.conventions = Conventions::VoltDb;
+        assert!(database.run(&query, &[]).is_ok(), "{query}");
+        database.conventions = Conventions::PostgreSql;
+        assert!(database.run(&query, &[]).is_err(), "{query}");
+        assert!(database.run(&query.replace("-1", "1"), &[]).is_ok(), "{query}");
     }
 }
