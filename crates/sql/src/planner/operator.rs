@@ -267,6 +267,19 @@ impl<'a> Planner<'a> {
             return list.iter().map(equal).collect::<Result<_>>().map(Expr::Or);
         }
         let all = self.exprs(std::iter::once(value).chain(list))?;
+        let is_exact = |typed: &Typed| typed.sql_type.is_number() && typed.sql_type != SqlType::Float;
+        let has_float = all.iter().any(|typed| typed.sql_type == SqlType::Float);
+        if !(has_float && is_exact(&all[0]) && all[1..].iter().any(is_exact)) {
+            return self.membership(all);
+        }
+        // As with `=`, exact numbers are compared exactly, even if the list also contains a FLOAT.
+        let (exact, mut others): (Vec<Typed>, Vec<Typed>) = all.into_iter().partition(is_exact);
+        others.insert(0, self.copy(&exact[0])?);
+        Ok(Expr::Or(vec![self.membership(exact)?, self.membership(others)?]))
+    }
+
+    /// Plans `all[0] IN (all[1], …)`, converting all operands to their common type.
+    fn membership(&mut self, all: Vec<Typed>) -> Result<Expr> {
         let (mut list, _) = self.unify(all, "compare")?;
         let value = list.remove(0);
         let literal = |expr: &Expr| if let Expr::Literal(datum) = expr { Some(datum.clone()) } else { None };

@@ -100,7 +100,14 @@ fn conditions_agree() {
         conditions.split(';').for_each(|condition| check(&pair, &truth(condition)));
         check(&pair, "DECODE(a, b, 1, NULL, 2, 3); CASE a WHEN b THEN a ELSE b END; NVL(NULL, a, b)");
     }
-    for condition in ["a = 19.99", "a IN (19.99, 3)", "a IN (0, 1 / a)", "a <> 0 AND 1 / a > 0"] {
+    for condition in [
+        "a = 19.99",
+        "a IN (19.99, 3)",
+        "a IN (0, 1 / a)",
+        "a IN (9007199254740992, 3e0)",
+        "a IN (3e0, NULL, 9007199254740992)",
+        "a <> 0 AND 1 / a > 0",
+    ] {
         NUMBERS.into_iter().for_each(|domain| check(&[domain], &truth(condition)));
     }
 }
