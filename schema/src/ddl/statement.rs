@@ -190,6 +190,8 @@ pub(super) struct CreateView {
     /// All of these must hold.
     pub(super) filter: Vec<Expr>,
     pub(super) groups: Vec<Expr>,
+    /// Whether the statement was sent to a running server instead of read from a schema file.
+    pub(super) is_live: bool,
     /// The SELECT as it was written.
     pub(super) sql: String,
 }

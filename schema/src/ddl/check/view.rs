@@ -17,7 +17,7 @@ use crate::{
     expression::{Expression, Function},
     row::Layout,
     types::Type,
-    value::Value,
+    value::{Decimal, Value},
 };
 
 /// A SELECT item or a GROUP BY item, looked up.
@@ -59,6 +59,12 @@ impl Builder {
         let mut scope = Scope { source: Source { table: source, name }, create, view };
         scope.filter()?;
         scope.groups()?;
+        if create.is_live
+            && let Some(condition) = create.filter.iter().find(|expr| scope.loses_precision(expr))
+        {
+            let message = "a materialized view rounds this FLOAT literal: write CAST(literal AS FLOAT)";
+            return Ok(Err(DdlError::at(condition.at, message)));
+        }
         if let Some(at) = scope.aggregates()? {
             let message =
                 "a stored view selects all it groups by, in the order of GROUP BY, and then its aggregates";
@@ -232,6 +238,21 @@ impl<'a> Scope<'a> {
         let ExprKind::Literal(kind) = &right.kind else { return Ok(None) };
         let Some(value_type) = self.source.value(left)?.value_type else { return Ok(None) };
         Ok(columns::value_of(&Literal { kind: kind.clone(), at: right.at }, value_type).ok())
+    }
+
+    /// Returns whether a comparison converts a FLOAT literal to an exact type, and so can select different
+    /// rows than a query, which converts the other operand to FLOAT.
+    fn loses_precision(&self, condition: &Expr) -> bool {
+        let ExprKind::Compare { operands, .. } = &condition.kind else { return false };
+        let right = self.source.value(&operands[1]).map(|typed| typed.expression);
+        let Ok(Expression::Literal(Value::Float(float))) = right else { return false };
+        // The two agree if the converted literal equals the FLOAT and its neighbors do not.
+        let neighbors = match self.literal(operands) {
+            Ok(Some(Value::BigInt(n))) => [n.saturating_sub(1), n, n.saturating_add(1)].map(|n| n as f64),
+            Ok(Some(Value::Decimal(Decimal(n)))) => [n - 1, n, n + 1].map(|n| Decimal(n).to_f64()),
+            _ => return false,
+        };
+        neighbors.map(|neighbor| neighbor == float) != [false, true, false]
     }
 
     /// A condition that is no comparison with a literal, as one: `CASE WHEN condition THEN 1 ELSE 0 END = 1`.

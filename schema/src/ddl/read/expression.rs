@@ -199,6 +199,11 @@ fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
     let of = operators(tokens, SIGN, depth + 1)?;
     match of.kind {
         ExprKind::Literal(LiteralKind::Number(digits)) if !digits.starts_with('-') => {
+            if digits.parse::<u64>() == Ok(i64::MIN.unsigned_abs()) {
+                let message =
+                    format!("a materialized view treats -{digits} as a BIGINT: append .0 for a DECIMAL");
+                tokens.query_mismatch = Some(DdlError::at(at, message));
+            }
             Expr::new(ExprKind::Literal(LiteralKind::Number(format!("-{digits}"))), at)
         }
         _ => Expr::new(ExprKind::Negate(Box::new(of)), at),

@@ -70,7 +70,17 @@ fn stored_view(tokens: &mut Tokens<'_>, name: Name, column_names: Vec<Name>) -> 
         Some(mismatch) => tokens.warn(name.at, mismatch.message),
         None => {}
     }
-    Ok(CreateView { name, column_names, items, source, source_alias, filter, groups, sql })
+    Ok(CreateView {
+        name,
+        column_names,
+        items,
+        source,
+        source_alias,
+        filter,
+        groups,
+        sql,
+        is_live: tokens.is_live,
+    })
 }
 
 fn comma_separated<T>(

@@ -277,9 +277,12 @@ fn a_migration_leads_from_each_schema_to_each_other() {
 
 #[test]
 fn views_that_would_differ_from_queries_are_materialized_only_by_schema_files() {
-    for expression in
-        ["CAST(id / 3.0 AS DECIMAL(9, 2))", "id * 0.1234567890123", "CAST(city AS CHAR VARYING(3))"]
-    {
+    for expression in [
+        "CAST(id / 3.0 AS DECIMAL(9, 2))",
+        "id * 0.1234567890123",
+        "-9223372036854775808 / id",
+        "CAST(city AS CHAR VARYING(3))",
+    ] {
         let view = format!("CREATE VIEW v AS SELECT MAX({expression}) FROM shops");
         let [mut live, mut file] = [(); 2].map(|()| parse(SHOPS).unwrap());
         for warnings in [change(&mut live, &view), extend(&mut file, &view)] {
@@ -287,5 +290,22 @@ fn views_that_would_differ_from_queries_are_materialized_only_by_schema_files() 
         }
         assert!(live.find("V").is_none() && live.query_view("V").is_some());
         assert!(file.find("V").is_some());
+    }
+}
+
+#[test]
+fn filters_that_round_a_float_literal_are_materialized_only_by_schema_files() {
+    for (filter, is_exact) in [
+        ("b = 9007199254740992e0", false),
+        ("d >= 1e-13", false),
+        ("d >= CAST(1e-13 AS FLOAT)", true),
+        ("b > 1e6 AND d > 2.5e0 AND f > 1e-13", true),
+    ] {
+        let view = format!("CREATE VIEW v AS SELECT COUNT(*) FROM t WHERE {filter}");
+        let [mut live, mut file] =
+            [(); 2].map(|()| parse("CREATE TABLE t (b BIGINT, d DECIMAL, f FLOAT)").unwrap());
+        change(&mut live, &view).unwrap();
+        extend(&mut file, &view).unwrap();
+        assert_eq!((live.find("V").is_some(), file.find("V").is_some()), (is_exact, true), "{filter}");
     }
 }
