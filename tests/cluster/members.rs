@@ -141,7 +141,9 @@ fn an_old_copy_of_a_member_is_refused_and_whoever_knows_better_ends() {
     let mut cluster = Cluster::start(&Settings::default());
     let aside = tempfile::tempdir().unwrap();
     if fs::metadata(aside.path()).unwrap().created().is_err() {
-        return eprintln!("skipped: this file system keeps no time of birth");
+        // The test harness would capture and hide the output of `eprintln!`.
+        let notice = b"skipped: the stale member copy test requires a file system with creation times\n";
+        return std::io::Write::write_all(&mut std::io::stderr(), notice).unwrap();
     }
     sql(&cluster.nodes[0], "CREATE TABLE t (id INTEGER)");
     let leader = cluster.leader();

@@ -114,7 +114,9 @@ mod tests {
         fs::write(&path, vec![7; 2 * STEP_BYTES as usize + 1]).unwrap();
         let file = OpenOptions::new().write(true).open(&path).unwrap();
         if free_bytes(&file).is_none() {
-            return eprintln!("skipped: files of this file system are freed at once");
+            // The test harness would capture and hide the output of `eprintln!`.
+            let notice = b"skipped: the incremental file removal test does not support this file system\n";
+            return io::Write::write_all(&mut io::stderr(), notice).unwrap();
         }
         let lengths = || {
             let mut lengths = Vec::new();
