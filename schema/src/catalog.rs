@@ -83,15 +83,15 @@ pub enum TableKind {
     View(ViewDef),
 }
 
-/// How the rows of a table are kept.
+/// The physical organization of a table's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableOrganization {
-    /// By primary key, hashed.
+    /// Hashed by primary key.
     Keyed,
-    /// No primary key, and an index that begins with the partitioning column followed by a TIMESTAMP column:
-    /// the rows of one key lie together in time order. Both are column positions.
+    /// Clustered by key, in time order. Used for a table with no primary key and an index that starts with
+    /// the partitioning column followed by a TIMESTAMP column. Both fields are column positions.
     History { key: usize, time: usize },
-    /// Neither: rows in no order.
+    /// Unordered. Used for all other tables.
     Heap,
 }
 

@@ -1,5 +1,4 @@
-//! Which name somebody meant who wrote one that is not known. It is for errors only: no call that is right
-//! comes here.
+//! Suggests corrections for unknown names. This runs only on error paths, never for a valid call.
 
 /// Longer names are not compared: nobody types them, and whoever sends them wants the time it takes.
 const NAME_BYTES_MAX: usize = 64;

@@ -39,37 +39,37 @@ pub struct Scrub {
     pub done_index: u64,
 }
 
-/// How a member is, told to all others ten times a second. Fields that a version does not know are ignored.
+/// A member's status, broadcast to all other members ten times per second. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Heartbeat {
-    /// Its clock, in microseconds since 1970.
+    /// The sender's wall clock, in microseconds since the Unix epoch.
     pub wall_us: i64,
-    /// The last entry that it knows to be committed; 0 of a node that asks to join.
+    /// The sender's commit index, or 0 for a node that is requesting to join.
     pub committed_index: u64,
     /// The state of its log; `None` from earlier versions and while its term is not durable.
     pub log: Option<LogStatus>,
-    /// It is fetching a snapshot.
+    /// Whether the sender is fetching a snapshot.
     pub is_receiving: bool,
-    /// Its partitions are far behind its log, or it is blocked.
+    /// Whether its partitions lag far behind its log, or it is blocked.
     pub is_applying: bool,
-    /// One of its components is stalled, so calls would hang.
+    /// Whether one of its components is stalled, so that calls would hang.
     pub is_blocked: bool,
-    /// It leads but does not accept calls yet.
+    /// Whether it is the leader but does not accept calls yet.
     pub is_taking_over: bool,
     /// The recent peak delay of each [`Component`](super::Component).
     pub peak_delays_ms: Vec<u64>,
-    /// Why it should not lead.
+    /// The reason it should not be the leader, if any.
     pub impediment: Option<Ineligibility>,
-    /// It ignores a jump of its system clock. It can lead, but would not expire anything.
+    /// Whether it is ignoring a system clock jump. It can still lead, but would not expire any rows.
     pub has_clock_jumped: bool,
-    /// What its operators should know.
+    /// Warnings for operators.
     pub warnings: Vec<String>,
     /// All members, if it is the leader.
     pub members: Vec<u64>,
-    /// The newest that it has heard.
+    /// The latest pause state that the sender has seen.
     pub pause: Pause,
-    /// How far its files are free of deleted rows.
+    /// Its progress in removing deleted rows from its files.
     pub scrub: Scrub,
 }
 
@@ -88,17 +88,17 @@ pub struct Pause {
     pub(super) is_on: bool,
 }
 
-/// Why a member should not lead.
+/// The reason a member should not be the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ineligibility {
-    /// Its log has not answered for an election timeout.
+    /// Its log has been unresponsive for an election timeout.
     #[error("its disk stands still")]
     Disk,
-    /// A majority agrees on another time.
+    /// Its clock disagrees with the majority.
     #[error("its clock is off")]
     Clock,
-    /// It would refuse writes.
+    /// It would reject writes for lack of memory or disk space.
     #[error("it is short of memory or of room on its disk")]
     Space,
     /// It is about to stop.

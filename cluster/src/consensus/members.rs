@@ -10,13 +10,13 @@ use crate::replica::MemberChange;
 /// Every member has a copy of everything, so more of them only cost.
 const MEMBERS_MAX: usize = 9;
 
-/// Why the leader or the members stay as they are.
+/// The reason a leadership transfer or membership change was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum MembershipError {
-    /// Only the leader decides it.
+    /// Only the leader can make the change.
     #[error("this node does not lead; please try again")]
     NotLeader,
-    /// Nobody could take over.
+    /// No member is eligible to take over.
     #[error(
         "only a voter that is alive, has caught up, is not drained and has no trouble with its clock, disk \
          or memory can take over: see `tollgate cluster status`"
@@ -25,13 +25,13 @@ pub enum MembershipError {
     /// The leader does not remove itself.
     #[error("that node leads: hand over first, by `tollgate cluster transfer`")]
     IsLeader,
-    /// The cluster would stop.
+    /// The cluster would lose its quorum.
     #[error("the nodes that are alive would be no majority without it: remove those that are lost first")]
     NoMajority,
-    /// Nobody would be left.
+    /// No voter would remain.
     #[error("that node is the last voter, and a cluster needs one")]
     LastVoter,
-    /// One change at a time.
+    /// Another membership change is in progress.
     #[error("another change of members is under way; please try again")]
     Busy,
 }

@@ -57,7 +57,8 @@ const BEAT_TICKS: u64 = 4;
 /// The default of [`MemberConfig::election_timeout_ms`].
 pub const DEFAULT_ELECTION_TIMEOUT_MS: u64 = 500;
 
-/// A time in which this node may run calls. One term can have several: a handover that fails ends one.
+/// A period during which this node may execute calls. A Raft term can contain several epochs, because a
+/// failed leadership transfer ends the current one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderEpoch(pub u64);
 
@@ -74,12 +75,12 @@ pub enum LogEvent {
     Proof(u64),
 }
 
-/// The answer to whoever asks for proof that this node still leads.
+/// The result of requesting confirmation that this node is still the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadIndexRequest {
-    /// No other member could lead.
+    /// No confirmation is needed, because no other member could be the leader.
     Needless,
-    /// [`LogEvent::Proof`] comes with this number, unless the tenure ends first.
+    /// A [`LogEvent::Proof`] with this number will follow, unless the leader epoch ends first.
     Number(u64),
 }
 
@@ -123,13 +124,13 @@ pub struct Now {
     pub wall_us: i64,
 }
 
-/// Why this node's copy must not be used any more.
+/// The reason this node's replica must no longer be used.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum InvalidReplica {
     /// See [`MessageError::LostEntries`] and [`MessageError::ReplacedEntry`].
     #[error(transparent)]
     LostEntries(MessageError),
-    /// A majority has other rows.
+    /// Its rows differ from those of the majority.
     #[error(
         "table {table} of partition {partition} differs from that of the other nodes at log index {index}: keep \
          this data directory for a report, and start the node with an empty one"
@@ -137,7 +138,7 @@ pub enum InvalidReplica {
     Differs {
         /// The partition.
         partition: u8,
-        /// Where they were compared.
+        /// The log index at which the replicas were compared.
         index: u64,
         /// The first table that differs.
         table: String,

@@ -4,12 +4,12 @@
 
 use super::{Consensus, Scrub};
 
-/// A member whose files may still hold what was deleted.
+/// A member whose files may still contain deleted data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnscrubbedMember {
-    /// What operators call it.
+    /// The name shown to operators.
     pub name: String,
-    /// It is alive, and knows what is wanted.
+    /// Whether the member is alive and has received the scrub request.
     pub is_at_work: bool,
 }
 

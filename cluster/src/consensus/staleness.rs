@@ -1,25 +1,25 @@
-//! How old a follower's copy is. A beat of the leader says what was committed when it left; once the follower
-//! has that much, its copy is no older than that beat.
+//! Bounds the staleness of a follower's replica. Each leader heartbeat carries the commit index at the time
+//! it was sent. Once the follower reaches that index, its replica is no older than the heartbeat.
 
 use super::{Consensus, Heartbeat};
 
-/// Entries that this node's partitions have been given.
+/// The staleness of the entries delivered to this node's partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Staleness {
-    /// The last of them.
+    /// The index of the last entry.
     pub index: u64,
-    /// So long ago the leader had committed no more.
+    /// The time since the leader was known to have committed nothing beyond `index`, in microseconds.
     pub age_us: u64,
 }
 
-/// What a leader had committed when a beat left it, by this node's steady clock.
+/// The leader's commit index when it sent a heartbeat. The time is on this node's monotonic clock.
 #[derive(Clone, Copy, Debug)]
 struct LeaderCommit {
     index: u64,
     left_us: u64,
 }
 
-/// The last beat whose entries this node has, and the first one whose entries it lacks.
+/// The last heartbeat that this node has caught up with, and the first one that it has not.
 #[derive(Debug, Default)]
 pub(super) struct LeaderHeartbeats {
     reached: Option<LeaderCommit>,

@@ -17,10 +17,10 @@ use super::{Disk, DiskFile};
 use crate::random::SplitMix64;
 use image::{Image, NameChange};
 
-/// What a crash keeps of what was not synced.
+/// The unsynced data that survives a simulated crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CrashRetention {
-    /// Nothing: exactly what was synced.
+    /// None: only synced data survives.
     Durable,
     /// Everything that was written.
     Everything,
@@ -52,10 +52,10 @@ fn power_cut() -> io::Error {
     io::Error::other("the power was cut")
 }
 
-/// What an operation that changes something meets.
+/// The simulated outcome of a mutating disk operation.
 enum OperationOutcome {
     Done,
-    /// The power goes in the middle of it.
+    /// Power is lost during the operation.
     Cut,
     /// The device reports an error.
     Failed,

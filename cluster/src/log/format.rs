@@ -128,7 +128,7 @@ impl SegmentHeader {
     }
 }
 
-/// Where a record stands, and which.
+/// The position and sequence number of a log record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordLocation {
     pub(super) segment: u64,

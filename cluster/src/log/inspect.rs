@@ -80,11 +80,11 @@ pub struct LogReport {
     pub torn: Option<(String, u64)>,
 }
 
-/// A log that recovery takes.
+/// A log that passes recovery.
 pub struct ValidLog {
-    /// Its totals.
+    /// Summary statistics.
     pub report: LogReport,
-    /// What it holds of each group.
+    /// The recovered state of each group.
     pub groups: Vec<RecoveredGroup>,
 }
 

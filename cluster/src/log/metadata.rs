@@ -1,7 +1,6 @@
-//! The books of the log: which segments there are, what each still holds, and the latest state of each group.
+//! Log metadata: the segments, their live contents, and the latest state of each group.
 //!
-//! Kept by recovery while it reads and by the writer while it appends, through the same code, so that both
-//! agree.
+//! Recovery updates it while reading and the writer while appending. Both use the same code, so they agree.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +34,7 @@ pub(super) struct LogMetadata {
     pub(super) segments: BTreeMap<u64, SegmentState>,
     pub(super) groups: BTreeMap<u32, GroupState>,
     pub(super) index: Arc<LogIndex>,
-    /// Sequence of the last record, 0 if there is none.
+    /// The sequence number of the last record, or 0 if there is none.
     pub(super) last_sequence: u64,
 }
 

@@ -343,7 +343,7 @@ impl LogWriter {
     }
 }
 
-/// Prepares spare segments on a thread that may be slow.
+/// A preallocator of spare segments, for use on a thread that is not latency-sensitive.
 #[derive(Clone)]
 pub struct SegmentPreallocator {
     spares: Arc<SparePool>,

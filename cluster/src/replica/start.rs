@@ -155,7 +155,7 @@ impl Replica {
     }
 }
 
-/// Everything a replica begins with.
+/// The state from which a replica starts.
 struct InitialState {
     view: LogView,
     applied: u64,

@@ -42,7 +42,7 @@ struct MembersV1 {
     auto_leave: bool,
 }
 
-/// What is wrong with a file.
+/// The reason a snapshot file is unreadable.
 pub(super) enum Corruption {
     Version(u32),
     Reason(String),

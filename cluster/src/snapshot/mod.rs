@@ -24,18 +24,18 @@ pub use read::{Latest, open_file, open_latest};
 pub use retention::RetainedSnapshots;
 pub use write::{SnapshotWriter, remove_unfinished};
 
-/// What a snapshot is of.
+/// The metadata that identifies a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotHeader {
-    /// The database whose rows it has.
+    /// The database that the rows belong to.
     pub database: DatabaseId,
-    /// The group.
+    /// The Raft group.
     pub group: u32,
-    /// Position and members.
+    /// The log position and membership.
     pub meta: SnapshotMeta,
-    /// Wall clock when it was written, in microseconds since 1970.
+    /// The wall-clock creation time, in microseconds since the Unix epoch.
     pub created_us: i64,
-    /// Transaction time of the last block in it, in microseconds since 1970.
+    /// The transaction time of the last included block, in microseconds since the Unix epoch.
     pub state_us: i64,
     /// Opaque to this crate.
     pub manifest: Bytes,

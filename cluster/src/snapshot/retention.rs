@@ -1,7 +1,7 @@
-//! Which snapshots of a group stay, and how far its log may go for them.
+//! Snapshot retention and log truncation for a group.
 //!
-//! The log is cut for the snapshot before the newest. So when the newest is found damaged later, the one
-//! before and the log behind it still hold everything.
+//! The log is truncated only up to the second newest snapshot. If the newest one later proves corrupt, the
+//! previous snapshot and the log that follows it still contain all data.
 
 use std::path::Path;
 
@@ -9,8 +9,9 @@ use super::{SUFFIX, SnapshotError, UNFINISHED_SUFFIX, file_name, parse_name};
 use crate::disk::Disk;
 use crate::log::SnapshotMeta;
 
-/// The newest two snapshots of a group that are known to be whole: read back when they were written, or the
-/// one that was recovered from. Kept by whoever writes them; the files are all there is on disk.
+/// The two newest snapshots of a group that are known to be intact, because they were read back after writing
+/// or used for recovery. The snapshot writer holds this state in memory; only the snapshot files are
+/// persisted.
 #[derive(Debug)]
 pub struct RetainedSnapshots {
     group: u32,

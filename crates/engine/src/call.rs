@@ -17,7 +17,7 @@ pub enum Target {
     All,
 }
 
-/// What [`Call::parameters`] holds.
+/// The format of [`Call::parameters`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PayloadKind {
     /// One parameter set.

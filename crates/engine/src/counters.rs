@@ -21,7 +21,7 @@ pub struct ProcedureCounters {
     pub rules: Option<Box<[u64; RULES_MAX]>>,
 }
 
-/// What was measured of the calls picked out for it.
+/// Measurements of sampled calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SampledStats {
     pub calls: u64,

@@ -28,13 +28,13 @@ pub struct Retention {
     pub exports: Vec<ExportRetention>,
 }
 
-/// Rows of a stream that wait for an export go beyond [`Retention::stream_rows`], up to a limit.
+/// A bounded allowance for retaining unexported stream rows beyond [`Retention::stream_rows`].
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ExportRetention {
     pub export: String,
-    /// In upper case.
+    /// The stream name, in uppercase.
     pub stream: String,
-    /// In each partition.
+    /// The maximum backlog per partition.
     pub backlog_rows_max: u64,
 }
 
@@ -69,28 +69,28 @@ pub(crate) struct Expiry {
     streams: Vec<TableId>,
 }
 
-/// What expiry did to one table of one partition, since the start and in its last go.
+/// The number of rows expired from one table of one partition, since startup and in the last run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ExpiryCounts {
     pub table: TableId,
     pub rows: u64,
     pub last_rows: u64,
-    /// When, by the partition's time, microseconds since 1970; 0: not yet.
+    /// The partition time of the last run, in microseconds since the Unix epoch, or 0 if there was none.
     pub last_us: i64,
 }
 
-/// One table with a TTL.
+/// The expiry state of a table with a TTL.
 #[derive(Debug)]
 struct TtlTable {
     table: TableId,
     ttl: Ttl,
-    /// Position of an index that begins with the TTL column, and so leads to the oldest rows.
+    /// The position of an index whose first column is the TTL column, used to find the oldest rows.
     index: Option<usize>,
-    /// Where the walk goes on, when there is no such index.
+    /// The position at which the scan resumes if there is no such index.
     place: SweepCursor,
-    /// What the last go has left of its walk for the next ticks.
+    /// The number of pages that the last run left for later ticks.
     pages_left: usize,
-    /// When the next go may begin.
+    /// The earliest start time of the next run.
     due_us: i64,
     expired: ExpiryCounts,
 }

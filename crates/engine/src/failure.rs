@@ -31,11 +31,11 @@ pub enum FailureKind {
     OutcomeUnknown,
 }
 
-/// The parameter that does not fit.
+/// The parameter that failed validation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidParameter {
     pub name: String,
-    /// From 0.
+    /// The zero-based position.
     pub position: usize,
 }
 

@@ -20,7 +20,7 @@
 
 use crate::call::PartitionId;
 
-/// What stands before the records.
+/// The header that precedes the records of an ingest batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IngestHeader<'a> {
     pub topic: i64,
@@ -29,7 +29,7 @@ pub struct IngestHeader<'a> {
     pub epoch: i16,
     pub sequence: i32,
     pub count: i32,
-    /// The partition that gives the batch its offsets.
+    /// The partition that assigns the batch's offsets.
     pub home: PartitionId,
     pub dead_letters: Option<i64>,
     pub topic_name: &'a str,

@@ -57,10 +57,10 @@ pub(crate) struct LongCalls {
 
 #[derive(Default)]
 struct PartitionQueue {
-    /// The call that is next to run alone.
+    /// The next call to run outside the executor.
     next: Option<Batch>,
     is_away: bool,
-    /// Calls that wait for the partition, and their bytes.
+    /// The calls waiting for the partition. `waiting_bytes` is their total size.
     waiting: VecDeque<Batch>,
     waiting_bytes: usize,
 }

@@ -53,7 +53,7 @@ use std::{
 };
 pub use tollgate_procedures::abort::panic_text;
 
-/// Why a partition cannot go on; the process ends, for going on would be to answer from a wrong state.
+/// An unrecoverable partition error. The process exits, because continuing would serve incorrect state.
 #[derive(Debug, thiserror::Error)]
 pub enum FatalError {
     #[error("partition {partition}, log index {index}: {error}")]
@@ -146,7 +146,7 @@ struct PendingBlock {
     replies: Replies,
 }
 
-/// A view of the rows as they stand at a position of the log.
+/// A read snapshot of a partition at a log position.
 pub struct PositionedSnapshot {
     pub partition: PartitionId,
     pub position: Position,

@@ -15,12 +15,12 @@ use tollgate_registry::registry::ProcedureId;
 // Its executor writes here at each call: nobody else may have anything in the same cache lines.
 #[repr(align(128))]
 pub struct CallTracker {
-    /// [`RunningCall`] in one number; 0: nothing runs.
+    /// The packed [`RunningCall`], or 0 when idle.
     call: AtomicU64,
     last: AtomicU32,
     pub interrupt: Interrupt,
     caller: Mutex<Option<Arc<dyn ReplySink>>>,
-    /// Why the call was ended.
+    /// The reason the call was interrupted.
     reason: Mutex<String>,
     is_alone: bool,
 }

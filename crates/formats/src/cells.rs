@@ -21,7 +21,7 @@ pub(crate) enum Cell<'a> {
     Timestamp(i64),
 }
 
-/// How a column is read.
+/// The type of a column and its location in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ColumnAccess {
     TinyInt { offset: usize },

@@ -10,7 +10,7 @@ use tollgate_schema::{
     value::{Value, convert},
 };
 
-/// A value under way to a parameter of this type.
+/// The parameter that a value is being converted for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ParameterTarget {
     pub(crate) parameter_type: Type,

@@ -56,10 +56,10 @@ fn put_csv_text(text: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// How JSON has a TIMESTAMP or a DATE.
+/// The JSON representation of a TIMESTAMP or DATE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeFormat {
-    /// Since 1970, as the results of procedures have it.
+    /// Microseconds since the Unix epoch, as in procedure results.
     Microseconds,
     Text,
 }

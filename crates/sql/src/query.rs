@@ -23,12 +23,12 @@ pub struct Query {
     explanation: Option<ResultSet>,
 }
 
-/// Which partitions a statement needs.
+/// The partitions that a statement needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionScope {
     /// It reads no table.
     None,
-    /// Any one does, for it reads replicated tables only.
+    /// Any single partition, because it reads only replicated tables.
     Any,
     One(u16),
     All,

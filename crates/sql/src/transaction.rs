@@ -27,12 +27,12 @@ pub struct Transaction {
     views: Vec<ReadSnapshot>,
 }
 
-/// The rows of one partition that a statement is to change, as they were when they were found.
+/// The rows of one partition that a statement will modify, as they were when matched.
 #[derive(Default)]
 struct MatchedRows {
     rows: Vec<(PageNumber, FoundRow)>,
     bytes: usize,
-    /// There may be more: these are as many as LIMIT asks for, and some to spare.
+    /// Whether more rows may match, because the search stopped after LIMIT rows plus a margin.
     is_cut: bool,
 }
 

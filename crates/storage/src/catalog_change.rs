@@ -104,26 +104,26 @@ pub(crate) struct StoredTable {
     pub(crate) view: Option<View>,
 }
 
-/// What becomes of a table's rows.
+/// The effect of a schema change on a table's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowsMigration {
-    /// There are none yet.
+    /// The table has no rows yet.
     Begin,
     Stay,
     WrittenAnew,
 }
 
-/// What becomes of a table.
+/// The effect of a schema change on a table.
 #[allow(clippy::large_enum_variant, reason = "there are as many as tables, for as long as a change takes")]
 enum TableMigration {
-    /// Its rows stay where they are, with these indexes.
+    /// The rows remain in place, with these indexes.
     Stays(Vec<IndexMigration>),
     Replaced(StoredTable),
 }
 
 #[allow(clippy::large_enum_variant, reason = "there are few, and only during a change")]
 enum IndexMigration {
-    /// The one at that place.
+    /// Reuses the existing index at this position.
     Stays(usize),
     New(Index),
 }

@@ -93,8 +93,8 @@ pub(crate) struct ChunkPages {
     pub(crate) arrangement: LayoutVersion,
 }
 
-/// Two of them are equal if, between their moments, rows were only added or have expired, and none has moved
-/// to another chunk.
+/// A version of the chunk layout. Two versions are equal if rows were only inserted or expired between them,
+/// and none moved to another chunk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LayoutVersion(Arc<()>);
 

@@ -1,5 +1,5 @@
-//! Rows that are found by what is in them: a keyed table's by their primary key, a heap's by all of their
-//! bytes. Knows nothing of secondary indexes, views and undo.
+//! Hash-indexed row storage. Keyed tables hash the primary key, and heaps hash the entire row. Secondary
+//! indexes, views and undo are handled elsewhere.
 
 use crate::{
     id_table::{IdTable, bytes_tag},
@@ -14,7 +14,7 @@ pub(crate) struct HashedRows {
     ids: IdTable,
     /// `None` for a heap.
     pub(crate) keying: Option<Keying>,
-    /// Memory for the key of a new row.
+    /// A buffer for the key of a new row.
     scratch: Vec<u8>,
 }
 

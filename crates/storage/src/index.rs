@@ -45,7 +45,7 @@ pub(crate) enum IndexKey<'a> {
     Expressions(&'a UniqueExpressions),
 }
 
-/// How an entry finds its rows.
+/// The method of locating rows from an index entry.
 #[derive(Clone, Copy, Debug)]
 enum RowLookup {
     ByRowId,
@@ -548,7 +548,7 @@ pub(crate) fn is_below(key: &[u8], to: Bound<&[u8]>) -> bool {
     }
 }
 
-/// Entries of an index, the last one first.
+/// A reverse iterator over the entries of an index.
 #[derive(Debug)]
 pub(crate) enum ReverseEntries<'a> {
     Fixed(ReverseLeaves<'a>),

@@ -424,12 +424,12 @@ impl<'a> Iterator for LeavesRange<'a> {
     }
 }
 
-/// Entries, the last one first.
+/// A reverse iterator over the entries in the leaves.
 #[derive(Debug)]
 pub(crate) struct ReverseLeaves<'a> {
     leaves: &'a Leaves,
     earlier: btree_map::Range<'a, Padded, u32>,
-    /// What is still to come of the present leaf.
+    /// The remaining entries of the current leaf.
     entries: &'a [u8],
 }
 

@@ -93,7 +93,7 @@ pub struct RowId(pub u32);
 /// A callback that receives the rows of one page. It may modify the vector.
 pub type PageVisitor<'v, 'a, E> = &'v mut dyn FnMut(&mut Vec<RowRef<'a>>) -> Result<(), E>;
 
-/// A point between two changes, to roll back to or to forget undo before.
+/// A point between two changes. The store can roll back to it, or discard the undo records before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Savepoint {
     undo_at: u64,

@@ -12,7 +12,7 @@ use crate::{
 };
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
-/// A group of a stored view that is about to be counted.
+/// A group of a materialized view that is about to be updated.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupPrefetch {
     view: TableId,

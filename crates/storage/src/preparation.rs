@@ -53,11 +53,11 @@ enum Missing<'a> {
     Written(&'a [WrittenRow], Option<&'a mut Vec<WrittenRow>>),
 }
 
-/// Whether the store remembers which rows are not taken in yet.
+/// The state of the store's tracking of rows that the preparation has not yet processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChangeTracking {
     No,
-    /// Those that were written since; the next view has all others.
+    /// Writes are tracked from now on. The next read snapshot covers all other rows.
     SinceNow,
     Yes,
 }

@@ -1,4 +1,4 @@
-//! A partition as it stood at one moment, readable on any thread while the store moves on.
+//! Point-in-time snapshots of a partition, readable on any thread while the store continues to change.
 
 use crate::{
     History, RowCow, Store, chunks::ChunkPages, history::TimeColumn, rows::RowPages, runs::Runs,
@@ -10,7 +10,7 @@ use tollgate_schema::{
     row::RowRef,
 };
 
-/// A partition as it stood at one moment.
+/// A point-in-time snapshot of a partition.
 #[derive(Debug)]
 pub struct ReadSnapshot {
     pub(crate) catalog: Arc<Catalog>,

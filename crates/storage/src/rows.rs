@@ -356,7 +356,7 @@ impl RowPages {
     }
 }
 
-/// Some of a page's places, a bit each.
+/// A bit set of the slots in a page.
 #[derive(Clone, Copy, Default)]
 struct SlotSet([u8; PLACE_BYTES]);
 

@@ -23,16 +23,16 @@ pub(crate) struct Shape {
     pub(crate) has_added_columns: bool,
 }
 
-/// What decides where a row belongs.
+/// The rule that assigns a row to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Partitioning {
-    /// An integer column of the fixed part.
+    /// An integer column in the fixed-width part of the row.
     Integer { offset: usize, width: usize },
-    /// A VARCHAR or VARBINARY: that value of the tail.
+    /// A VARCHAR or VARBINARY column, at this position in the row's tail.
     Bytes { ordinal: usize },
-    /// Every partition has it: a row of a replicated table.
+    /// A replicated table: every partition has the row.
     Everywhere,
-    /// Nothing does: views, streams without a partitioning column, the server's own tables.
+    /// No constraint. This applies to views, streams without a partitioning column, and system tables.
     Anywhere,
 }
 

@@ -14,14 +14,14 @@ use crate::{
 };
 use tollgate_schema::catalog::TableId;
 
-/// Where a walk goes on.
+/// The position at which a sliced scan resumes.
 #[derive(Clone, Debug)]
 pub struct SliceCursor {
     history: TableId,
-    /// About so many make a slice.
+    /// The approximate number of rows per slice.
     rows: u64,
     from: DirectoryNumber,
-    /// As it was when the walk began.
+    /// The layout version at the start of the scan.
     arrangement: LayoutVersion,
 }
 

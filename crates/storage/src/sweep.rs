@@ -8,11 +8,11 @@ use tollgate_schema::{catalog::TableId, row::RowRef};
 /// How many pages of 4 KiB a page of a history counts for.
 const HISTORY_PAGE_WEIGHT: usize = PAGE_BYTES.div_ceil(4096);
 
-/// Where a walk goes on. Rows that stay where they are are met once a walk; one that is moved meanwhile may
-/// be met again or not, so what must be found is looked for walk after walk.
+/// The position at which a sweep resumes. A row that does not move is visited once per sweep. A row that
+/// moves may be visited again or missed, so callers that must find every row sweep repeatedly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SweepCursor {
-    /// Of a history's chunks.
+    /// The size class of a history's chunks.
     class: usize,
     page: u32,
 }

@@ -65,7 +65,7 @@ const LARGE_PER_PAGE: usize = 255;
 
 type LargePage = [Option<Arc<[u8]>>; LARGE_PER_PAGE];
 
-/// Where a tail is, its length unless it is large, and its version.
+/// The location and version of a tail, and its length unless it is a large tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct TailLocation {
     class: usize,

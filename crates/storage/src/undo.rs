@@ -62,9 +62,9 @@ const SLACK_BYTES: usize = 1 << 16;
 #[derive(Debug, Default)]
 pub(crate) struct UndoLog {
     bytes: Vec<u8>,
-    /// Bytes at the front that are forgotten.
+    /// The number of discarded bytes at the front of `bytes`.
     forgotten: usize,
-    /// Bytes that were there before the first of `bytes`.
+    /// The logical offset of the start of `bytes`.
     base: u64,
 }
 

@@ -17,7 +17,7 @@ pub(crate) trait Values {
     fn last(&self, prefix: &[u8]) -> Option<&[u8]>;
 }
 
-/// Values that are needed while one group is read.
+/// A temporary multiset of values, used while one group is read.
 #[derive(Debug, Default)]
 pub(crate) struct TransientValues(BTreeMap<Box<[u8]>, u64>);
 

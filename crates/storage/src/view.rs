@@ -36,7 +36,7 @@ pub(crate) struct View {
     scratch: Vec<u8>,
 }
 
-/// Why a row can't be counted.
+/// The reason a row cannot be applied to a materialized view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ViewUpdateError {
     SumOverflow,

@@ -1,5 +1,4 @@
-//! Whether the other end of a connection is a socket of this very process. It never knows what that is good
-//! for.
+//! Detects whether the peer of a connection is a socket of this process.
 
 use socket2::SockAddr;
 use std::{fs, net::SocketAddr, os::fd::RawFd};

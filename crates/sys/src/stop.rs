@@ -5,7 +5,7 @@ use parking_lot::{Condvar, Mutex};
 use std::{io, sync::Arc, time::Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Told once; every waiter learns of it.
+/// A one-shot stop signal that wakes all waiters.
 #[derive(Debug, Default)]
 pub struct StopSignal {
     stopped: Mutex<bool>,

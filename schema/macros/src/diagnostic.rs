@@ -1,11 +1,11 @@
-//! A fault of the DDL, told with the line it is on: the compiler can only point at the whole text.
+//! Formats a DDL error with its source line, because the compiler can only point at the entire text.
 
 use syn::LitStr;
 use tollgate_schema::ddl::DdlError;
 
 use crate::input::Source;
 
-/// A place in a text; both count from 1, the column in characters.
+/// A one-based line and column. Columns are counted in characters.
 type Location = (usize, usize);
 
 /// The compiler's error for a fault of the DDL, whose text is `ddl`.

@@ -1,4 +1,4 @@
-//! `#[derive(ToRow)]`: a struct as a row of a procedure's answer, with a column for each field.
+//! `#[derive(ToRow)]`: converts a struct to a row of a procedure's result, with one column per field.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};

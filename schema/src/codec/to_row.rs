@@ -1,4 +1,4 @@
-//! Values of Rust as cells and rows of a result table: the type says what the column is.
+//! Converts Rust values to cells and rows of a result table. The Rust type determines the column type.
 
 use super::table::RowWriter;
 use crate::{

@@ -154,14 +154,14 @@ pub fn parse_moment(text: &str) -> Option<i64> {
     ParsedTimestamp::parse(text).map(ParsedTimestamp::utc_us)
 }
 
-/// What a text says of a moment.
+/// A timestamp parsed from text.
 #[derive(Clone, Copy, Debug)]
 pub struct ParsedTimestamp {
-    /// What the clock showed, as microseconds since it showed 1970.
+    /// The local time, in microseconds since 1970-01-01 00:00 in the same time zone.
     local_us: i64,
-    /// How far that clock is ahead of UTC, if the text says so.
+    /// The offset ahead of UTC in microseconds, if the text specifies one.
     offset_us: Option<i64>,
-    /// Whether nothing is cut off, left out or converted.
+    /// Whether nothing was truncated, omitted or converted.
     is_plain: bool,
 }
 

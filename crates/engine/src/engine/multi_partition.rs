@@ -1,5 +1,5 @@
-//! Calls over all partitions. What one changes becomes a block in each partition, all in one round, so it is
-//! there entirely or not at all. Never knows: how the partitions have come together on this executor.
+//! Multi-partition calls. A call's changes form one block per partition, all in the same round, so they
+//! commit atomically. Moving the partitions to this executor is the caller's responsibility.
 
 use super::{Engine, NOT_LEADER, refuse};
 use crate::{

@@ -1,7 +1,7 @@
-//! The same schema can be written in several ways: a namespace that holds anyway may be written again, a name
-//! may have its namespace in front or beside it. Here all of them become one JSON, as they do when Avro's own
-//! library reads a schema and writes it again. What that keeps (documentation, aliases, defaults, properties
-//! of any name) stays. Never knows what it is compared for.
+//! Avro schema normalization. A schema has several equivalent forms: an inherited namespace may be repeated,
+//! and a namespace may be a name prefix or a separate attribute. This module maps all forms to the same JSON,
+//! like a round trip through the Apache Avro library. It preserves what that library preserves:
+//! documentation, aliases, defaults and custom properties.
 
 use super::schema::{Primitive, qualify};
 use serde_json::{Map, Value as Json};
@@ -18,8 +18,8 @@ pub fn without_redundancy(schema: Json) -> Json {
 
 #[derive(Default)]
 struct Normalizer {
-    /// Full names of the types so far: a name without a point may mean one of the namespace around it, or one
-    /// of none.
+    /// The full names of the types defined so far. An unqualified name may refer to the enclosing namespace
+    /// or to the null namespace.
     defined: BTreeSet<String>,
 }
 

@@ -39,7 +39,7 @@ pub struct ParquetReader {
     has_failed: bool,
 }
 
-/// What a column's numbers or bytes stand for.
+/// The logical type of a column's physical values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ColumnEncoding {
     Plain,
@@ -47,7 +47,7 @@ enum ColumnEncoding {
     Decimal {
         scale: i32,
     },
-    /// So many microseconds each.
+    /// A time in units of `unit_us` microseconds.
     Time {
         unit_us: i64,
     },

@@ -26,22 +26,27 @@ pub enum Partitions<'a> {
     InTurn(&'a dyn SnapshotSource),
 }
 
-/// Gives views of all partitions, each of a moment of its own.
+/// A source of read snapshots of all partitions, each taken at a different time.
 pub trait SnapshotSource {
-    /// The one that the query was planned for. Its tables are the same in each view.
+    /// Returns the catalog that the query was planned for. Its tables are the same in every snapshot.
     fn catalog(&self) -> &Catalog;
 
     fn partitions(&self) -> usize;
 
+    /// Takes a read snapshot of a partition.
+    ///
     /// # Errors
-    /// Whatever ends the query: the partition does not answer, or has other tables by now.
+    /// Fails, ending the query, if the partition does not respond or its tables have changed.
     fn freeze(&self, partition: usize) -> Result<ReadSnapshot>;
 
-    /// A history with more rows in a partition is frozen in slices of about so many.
+    /// Returns the approximate number of rows per slice. A history with more rows in a partition is read in
+    /// slices.
     fn slice_rows(&self) -> u64;
 
+    /// Takes a snapshot of the history slice that starts at `place`.
+    ///
     /// # Errors
-    /// Whatever ends the query: the partition does not answer, or the walk can't go on.
+    /// Fails, ending the query, if the partition does not respond or the scan cannot resume.
     fn freeze_slice(&self, partition: usize, place: SliceCursor) -> Result<HistorySlice>;
 }
 
@@ -73,14 +78,15 @@ fn tables(node: &Node, is_replicated: bool) -> BTreeSet<TableId> {
     tables
 }
 
-/// Where a query is that takes one partition after the other.
+/// The position of a query that reads partitions sequentially.
 #[derive(Default)]
 pub(super) struct PartitionCursor {
     pub(super) partition: Option<usize>,
-    /// With [`Partitions::InTurn`]: the view of that partition, and one of replicated tables for all turns.
+    /// With [`Partitions::InTurn`], the snapshot of the current partition. `replicated` is a single snapshot
+    /// of the replicated tables, used for all partitions.
     pub(super) view: Option<Rc<ReadSnapshot>>,
     pub(super) replicated: Option<Rc<ReadSnapshot>>,
-    /// The histories that the view leaves out, for they are frozen in slices.
+    /// The histories omitted from the snapshot because they are read in slices.
     pub(super) first_slices: BTreeMap<TableId, SliceCursor>,
 }
 

@@ -507,10 +507,10 @@ impl Scan {
     }
 }
 
-/// An error is why a walk has ended before its last page.
+/// The result of a scan. `Err` holds the reason it stopped before the last page.
 type ScanResult = std::result::Result<(), Result<Flow>>;
 
-/// Takes the rows of a page, and keeps none.
+/// A callback that consumes the rows of a page without retaining them.
 type PageConsumer<'t> = &'t mut dyn FnMut(&mut Vec<RowRef<'_>>) -> ScanResult;
 
 /// Shows the pages of one slice after the other, and lets each go before the next is frozen.

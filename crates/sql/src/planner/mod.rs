@@ -33,19 +33,19 @@ const EXPR_BYTES: usize = 96;
 /// The stack that planning one level may take, including the optimizer's recursion over the plan below it.
 const STACK_BYTES: usize = 1 << 20;
 
-/// What a text is planned for.
+/// The context in which a statement is planned.
 #[derive(Clone, Copy)]
 pub struct PlanContext<'a> {
     pub catalog: &'a Catalog,
-    /// Whether it will run on stores. A plan without indexes runs on frozen views, too.
+    /// Whether the plan will run on live stores. A plan without indexes can also run on read snapshots.
     pub has_indexes: bool,
-    /// Whether personal columns are read masked.
+    /// Whether personal columns are masked when read.
     pub masks_personal: bool,
     pub conventions: Conventions,
     pub extension: Option<&'a dyn Extension>,
-    /// The types of the first parameters, where they are not `Unknown`.
+    /// The types of the leading parameters. `Unknown` leaves a type unspecified.
     pub types: &'a [SqlType],
-    /// The values of all parameters, which become part of the plan. `None`: they are open until it runs.
+    /// The values of all parameters, to embed in the plan. If `None`, they are bound at execution.
     pub values: Option<&'a [Datum]>,
 }
 

@@ -11,7 +11,7 @@ use crate::{
 use arrayvec::ArrayVec;
 use std::hint::select_unpredictable;
 
-/// Something for each search.
+/// One value for each search in a batch.
 type PerSearch<T> = ArrayVec<T, BATCH_KEYS>;
 
 impl HistoryRows {

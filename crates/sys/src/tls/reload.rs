@@ -1,5 +1,5 @@
-//! What is made of certificates' files, and made again when they change: certificates expire, and a node does
-//! not stop for that. Connections that are there keep theirs.
+//! Reloads values built from certificate files when the files change, so that expiring certificates can be
+//! replaced without a restart. Existing connections keep their certificates.
 
 use super::TlsError;
 use parking_lot::Mutex;

@@ -14,7 +14,7 @@ use crate::{
     value::{Value, convert},
 };
 
-/// What an operand has to be: in words, and which types that are.
+/// The expected type of an operand: a description, and a predicate that accepts the matching types.
 pub(super) type ExpectedType = (&'static str, fn(Type) -> bool);
 
 pub(super) const NUMBER: ExpectedType = ("a number", is_number);

@@ -1,5 +1,5 @@
-//! DDL for what VoltDB has and this server has not: Java's classes and functions, geography, replication
-//! between databases, rows that migrate. It is passed over by name, and so is what can't work without it.
+//! DDL for unsupported VoltDB features: Java classes and functions, geography, database replication and row
+//! migration. These objects are skipped and reported by name, as are the objects that depend on them.
 
 use sqlparser::tokenizer::Token;
 
@@ -30,14 +30,14 @@ const GEOGRAPHY: [&str; 17] = [
     "VALIDPOLYGONFROMTEXT",
 ];
 
-/// What a text has declared so far that is not there.
+/// The unsupported objects that a script has declared so far.
 #[derive(Default)]
 pub(super) struct UnsupportedObjects {
     pub(super) passed: SkippedStatements,
     functions: Vec<String>,
     /// Procedures, views, indexes and tasks, in upper case.
     others: Vec<String>,
-    /// Tables whose rows would leave for somewhere when they expire.
+    /// Tables whose expired rows would migrate to an external target.
     migrating: Vec<String>,
 }
 

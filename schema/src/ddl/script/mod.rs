@@ -18,7 +18,7 @@ const OUTPUT: &str = "it would only print something";
 /// Statements that write rows. They are no DDL, and whoever brings a schema in carries them out.
 const ROWS: [&str; 7] = ["INSERT", "UPSERT", "UPDATE", "DELETE", "TRUNCATE", "EXEC", "EXECUTE"];
 
-/// What was passed over, each kind of it once.
+/// The skipped statements, with one entry per kind.
 #[derive(Debug, Default)]
 pub(super) struct SkippedStatements(Vec<Kind>);
 

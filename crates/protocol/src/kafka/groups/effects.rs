@@ -35,7 +35,7 @@ pub enum Effect {
     },
 }
 
-/// A generation, as one member is told of it.
+/// A new generation, as reported to one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinResult {
     pub generation: i32,
@@ -43,7 +43,7 @@ pub struct JoinResult {
     pub protocol_name: String,
     pub leader: String,
     pub member_id: String,
-    /// Only for the leader.
+    /// The member list, which only the group leader receives.
     pub members: Vec<JoinedMember>,
     pub skip_assignment: bool,
 }
@@ -72,7 +72,7 @@ pub struct SyncResult {
     pub assignment: Bytes,
 }
 
-/// What became of one member that was to leave.
+/// The result of a leave request for one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaveResult {
     pub member_id: String,

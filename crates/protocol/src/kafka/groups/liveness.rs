@@ -1,4 +1,4 @@
-//! Signs of life and of departure: heartbeats, commits, leaves. Never knows offsets.
+//! Tracks member liveness through heartbeats, commits and leave requests. Offsets are handled elsewhere.
 
 use super::{
     effects::{LeaveResult, Outbox},

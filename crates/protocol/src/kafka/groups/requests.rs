@@ -45,7 +45,7 @@ pub struct Identity {
     pub instance_id: Option<String>,
 }
 
-/// One member that leaves or is sent away: by its id, or by its instance id alone.
+/// A member that leaves or is removed, identified by its member ID or by its instance ID alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeavingMember {
     pub member_id: String,

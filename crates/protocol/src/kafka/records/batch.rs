@@ -22,17 +22,17 @@ const MAX_TIMESTAMP_AT: usize = 35;
 /// The attribute of a batch whose time is the broker's, not the producer's.
 const LOG_APPEND_TIME: i16 = 1 << 3;
 
-/// What stands before the records. Times are milliseconds since 1970.
+/// The header of a record batch. Timestamps are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     pub base_offset: i64,
     pub leader_epoch: i32,
     pub attributes: i16,
-    /// Of the last record; a compacted batch may have fewer records than that.
+    /// The offset delta of the last record. A compacted batch may have fewer records than this implies.
     pub last_offset_delta: i32,
     pub base_timestamp_ms: i64,
     pub max_timestamp_ms: i64,
-    /// -1: the producer is not idempotent.
+    /// -1 if the producer is not idempotent.
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub base_sequence: i32,

@@ -28,18 +28,18 @@ pub enum RecordsError {
     TooManyHeaders { count: usize, max: usize },
 }
 
-/// What kind of fault it is, for whoever has to tell the producer.
+/// The category of an error, for reporting it to the producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordsErrorKind {
-    /// The bytes are not what the producer sent: it may send them again.
+    /// The bytes were corrupted in transit. The producer may retry.
     Corrupt,
-    /// They are what it sent, and no batch: it would be the same again.
+    /// The bytes arrived intact but are not a valid batch. A retry would fail again.
     Invalid,
-    /// A batch of another format.
+    /// The batch format version is unsupported.
     Version,
-    /// A compression that does not exist.
+    /// The compression codec is unknown.
     Compression,
-    /// It would take more memory than it may.
+    /// The batch would exceed the memory limit.
     TooLarge,
 }
 
