@@ -124,11 +124,11 @@ struct Task {
     action: Action,
 }
 
-/// What a call gives.
+/// The arguments of a call.
 struct CallInput {
-    /// One for each parameter: of a column that was left out its default.
+    /// One value per parameter. An omitted column has its default.
     values: Vec<Value>,
-    /// Columns that were left out.
+    /// The omitted columns.
     omitted: Vec<usize>,
 }
 

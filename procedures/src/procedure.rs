@@ -35,10 +35,10 @@ pub enum Kind {
 type SingleCode = Box<dyn Fn(&mut Tx<'_>, &[u8], &mut Results<'_>) -> Result<(), Abort> + Send + Sync>;
 type MultiCode = Box<dyn Fn(&mut MultiTx<'_>, &[u8], &mut Results<'_>) -> Result<(), Abort> + Send + Sync>;
 
-/// Looks, some calls before its turn, at what a call with these parameters will do, and asks for the strings
-/// of rows and the group of a view that it needs then. Changes no answer: a wrong guess costs time. `tables`:
-/// the store's number of each table of the procedure's schema. While it mostly answers `None`, few calls are
-/// shown to it.
+/// A hook that runs a few calls ahead of execution and prefetches the row strings and the view group that a
+/// call with these parameters will need. It never affects results; a wrong guess only costs time. `tables`
+/// holds the store's ID for each table of the procedure's schema. While the hook mostly returns `None`, it is
+/// invoked for only a few calls.
 pub type PrefetchHook = fn(store: &Store, tables: &[TableId], parameters: &[u8]) -> Option<GroupPrefetch>;
 
 /// The code of a procedure; its parameters arrive as the bytes the caller sent.

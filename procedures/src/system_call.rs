@@ -1,7 +1,6 @@
-//! How the server calls procedures of its own. Each is declared once, by [`system_call!`]: a struct whose fields
-//! are the parameters, its name, and the type of its answer. Who calls it fills in the struct and gets the
-//! answer, the procedure gets the struct and returns the answer; what is between them is written and read
-//! here, and kept nowhere. Never knows: who calls, how a call gets to its partition.
+//! Typed calls to system procedures. [`system_call!`] declares each procedure once, with its name, a
+//! parameter struct and a result type. The caller fills in the struct, and the procedure receives it and
+//! returns the result. This module encodes and decodes both; the encoding is never persisted.
 //!
 //! [`system_call!`]: crate::system_call::system_call
 
@@ -23,12 +22,13 @@ pub trait Message: Sized {
     fn read(from: &mut BytesMut) -> Option<Self>;
 }
 
-/// A call of a procedure of the server's own: its parameters.
+/// The parameters of a system procedure call.
 pub trait SystemCall: Message + 'static {
     const NAME: &'static str;
     type Answer: Message;
 
-    /// What decides the partition it runs in; `None`: whoever calls names the partition, or it runs in all.
+    /// Returns the partitioning key, or `None` if the caller specifies the partition or the call is
+    /// multi-partition.
     fn key(&self) -> Option<&str> {
         None
     }

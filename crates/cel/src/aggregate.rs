@@ -1,4 +1,4 @@
-//! A value computed from the rows of a history, one row after another, the newest first.
+//! Row-by-row evaluation of an aggregate over a history, newest row first.
 
 use crate::{
     budget,
@@ -79,24 +79,24 @@ impl Range {
     }
 }
 
-/// What has been seen of a history so far.
+/// The running state of an aggregate.
 pub(crate) struct AggregateState<'a> {
     aggregate: &'a Aggregate,
-    /// At one of its rows.
+    /// The evaluation scope, positioned at a row of the history.
     scope: Scope<'a>,
     range: Range,
-    /// How many rows each `recent` still lets through, and the time of the last row that came to each
-    /// `session`.
+    /// The remaining row count of each `recent` step, and the timestamp of the last row to reach each
+    /// `session` step.
     steps: Vec<i64>,
-    /// Elements that were seen, where only distinct ones count. Callers choose these values, so a hash table
-    /// with a fixed seed could be driven to quadratic time.
+    /// The elements seen by a distinct aggregate. Callers control these values, so a hash table with a fixed
+    /// seed could be driven to quadratic time.
     seen: BTreeSet<Ordered<'a>>,
     /// Budget steps for each row.
     row_cost: u64,
     count: i64,
     sum: Sum,
     result: Option<Scalar<'a>>,
-    /// A condition or an element needs what the event does not have, or a number is too large.
+    /// Set if a condition or element needs a value that the event lacks, or if a number overflows.
     failure: Option<NoValue>,
 }
 
@@ -279,9 +279,9 @@ impl Ord for Ordered<'_> {
 
 enum StepOutcome {
     Through,
-    /// This row does not belong here.
+    /// This row is excluded.
     Held,
-    /// Neither does any that is older.
+    /// This row and all older rows are excluded.
     Closed,
 }
 

@@ -32,7 +32,7 @@ pub struct ModelCall {
     pub inputs: Vec<Subexpression>,
 }
 
-/// Position of an observation in [`Code::questions`] and in what was observed.
+/// The index of an observation in [`Code::questions`] and in the observed values.
 pub(crate) type QueryId = u16;
 
 /// Whoever evaluates a node calls itself so many times at most.
@@ -42,7 +42,7 @@ pub(crate) const NODE_WEIGHT_MAX: u32 = 50_000;
 /// Histories inside of each other's conditions.
 pub(crate) const LEVELS_MAX: usize = 3;
 
-/// Where a row has a column.
+/// The location of a column within a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ColumnLocation {
     Fixed { offset: u32, width: u8 },
@@ -132,15 +132,16 @@ pub(crate) enum Resource {
     Timetable(Box<crate::timetable::Timetable>),
 }
 
-/// What is known of a node without evaluating it.
+/// The static properties of an expression node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeInfo {
     pub(crate) kind: Kind,
-    /// So many histories around it have to be at a row: 0 if it depends on the event alone.
+    /// The number of enclosing histories that must have a current row, or 0 if the node depends only on the
+    /// event.
     pub(crate) levels: u8,
     depth: u16,
     weight: u32,
-    /// Where it was written first.
+    /// The source location of its first occurrence.
     pub(crate) origin: Origin,
 }
 
@@ -200,10 +201,10 @@ pub(crate) enum Reducer {
     Least,
     Greatest,
     Average,
-    /// The newest element, and the oldest.
+    /// The newest element. `Oldest` is its counterpart.
     Newest,
     Oldest,
-    /// The element of the newest row, and of the oldest, also if that row has none.
+    /// The element of the newest row, even if that row has no value. `OfOldestRow` is its counterpart.
     OfNewestRow,
     OfOldestRow,
 }

@@ -1,4 +1,4 @@
-//! Time spans as people write them: `30d`, `1h30m`, `250ms`.
+//! Duration literals, such as `30d`, `1h30m` and `250ms`.
 
 use std::fmt;
 

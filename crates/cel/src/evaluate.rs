@@ -17,14 +17,15 @@ use tollgate_schema::{
     value::{Decimal, NULL_DECIMAL, Value},
 };
 
-/// Why there is no value. Where there are two reasons, the one that is declared later counts.
+/// The reason an expression has no value. If two reasons apply, the later variant takes precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NoValue {
-    /// A row has none: the row does not meet a condition about it, and adds nothing to a sum.
+    /// A row lacks the value. The row fails any condition on it and contributes nothing to a sum.
     Row,
-    /// The event has none, or what was computed of it: nothing that depends on it has one.
+    /// An event field, or a value derived from the event, is missing. This propagates to all dependent
+    /// expressions.
     Event,
-    /// A number is too large for its type. Nothing that depends on it has a value, whichever row it is of.
+    /// A number overflows its type. This propagates to all dependent expressions, whichever row caused it.
     Overflow,
 }
 

@@ -1,24 +1,24 @@
-//! What expressions look at beside the event. Implemented over a store's rows, and by tests over lists.
+//! The data that expressions read in addition to the event. It is backed by a store, or by plain lists in
+//! tests.
 
 use tollgate_schema::{row::RowRef, value::Value};
 use tollgate_storage::{History, Timeline};
 
-/// The entities of one event, their histories, and the lists. All of it stays the same while it is looked at.
+/// The entities of one event, their histories, and the lists. None of these change during evaluation.
 pub trait RuleInputs {
-    /// Whether the event says which one it is about: its key is not NULL.
+    /// Returns whether the event identifies the entity, that is, whether its key is not NULL.
     fn is_known(&self, entity: usize) -> bool;
 
-    /// The entity's own row. `None`: there is none, and each column has its DEFAULT.
+    /// Returns the entity's row, or `None` if it has none, in which case each column has its DEFAULT.
     fn row(&self, entity: usize) -> Option<RowRef<'_>>;
 
-    /// The points that the entity holds in one of its ledgers. `None`: nobody knows.
+    /// Returns the entity's points in one of its ledgers, or `None` if the balance is unknown.
     fn balance(&self, _entity: usize, _ledger: usize) -> Option<i64> {
         None
     }
 
-    /// Calls `visit` with the rows of a history, newest first, beginning with the newest whose time is at
-    /// most `until_us`, as long as it returns true. The rows last as long as these facts: whoever visits them
-    /// may keep some and look at them together.
+    /// Calls `visit` for each history row at or before `until_us`, newest first, until it returns false. The
+    /// rows borrow from `self`, so the visitor may collect them and process them in batches.
     fn visit_history<'a>(
         &'a self,
         entity: usize,
@@ -27,12 +27,13 @@ pub trait RuleInputs {
         visit: impl FnMut(RowRef<'a>) -> bool,
     );
 
-    /// The same rows, if a store has them side by side.
+    /// Returns the same rows as [`RuleInputs::visit_history`] if they are stored contiguously.
     fn rows_together(&self, _entity: usize, _history: usize, _until_us: i64) -> Option<History<'_>> {
         None
     }
 
-    /// As [`RuleInputs::visit_history`], for one who looks at no string: the rows' tails may be empty.
+    /// Works like [`RuleInputs::visit_history`] for a visitor that reads no strings. The rows' tails may be
+    /// empty.
     #[inline(always)]
     fn visit_history_without_strings<'a>(
         &'a self,
@@ -47,8 +48,8 @@ pub trait RuleInputs {
         }
     }
 
-    /// Where a store has exactly the rows that [`RuleInputs::visit_history`] shows, so that it can keep running
-    /// totals of them. Without it every window is walked.
+    /// Returns a timeline for running totals if the store holds exactly the rows that
+    /// [`RuleInputs::visit_history`] visits. Without one, every window is scanned.
     fn timeline(&self, _entity: usize, _history: usize) -> Option<Timeline<'_>> {
         None
     }
@@ -99,7 +100,7 @@ impl<'a, F: RuleInputs> Source<'a> for &'a F {
     }
 }
 
-/// Nothing is known of anything: for judging, when all has been observed.
+/// Empty inputs, for evaluating conditions after all observations have been computed.
 #[derive(Debug)]
 pub(crate) struct NoInputs;
 

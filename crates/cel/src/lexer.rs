@@ -1,4 +1,4 @@
-//! The words of an expression: names, numbers, quoted texts and signs. Knows no grammar.
+//! Splits an expression into tokens: identifiers, numbers, string literals and operators.
 
 use crate::{error::ExpressionError, syntax::Span};
 
@@ -21,7 +21,7 @@ const SIGNS: [&str; 25] = [
     ",", "(", ")", "[", "]",
 ];
 
-/// Reads a text word by word.
+/// A lexer that returns one token at a time.
 #[derive(Clone, Debug)]
 pub(crate) struct Lexer<'t> {
     pub(crate) text: &'t str,

@@ -27,7 +27,7 @@ pub enum Truth {
     Unknown,
 }
 
-/// Of all conditions of a program, whether they hold.
+/// The result of each condition of a program.
 #[derive(Clone, Debug)]
 pub struct ConditionResults(Verdicts);
 

@@ -1,6 +1,5 @@
-//! Everything that is asked of one history, answered by one walk over its rows, newest first. Most of it is
-//! computed for many rows at once; what has no such form is a [`AggregateState`], which takes the same rows one by
-//! one.
+//! Computes all queries on a history in a single scan, newest row first. Most aggregates process rows in
+//! batches. The rest use an [`AggregateState`], which receives the same rows one at a time.
 
 use crate::{
     aggregate::{AggregateState, Range},
@@ -20,27 +19,27 @@ use tollgate_schema::row::RowRef;
 /// Budget steps for one pass over a batch of [`ROWS_MAX`] rows.
 const BATCH_STEPS: u64 = 16;
 
-/// How a history is walked.
+/// The plan for scanning a history.
 #[derive(Debug)]
 pub(crate) struct HistoryScan {
     entity: usize,
     history: usize,
     time_offset: usize,
-    /// The windows of the answers, each set of them once.
+    /// The distinct sets of windows that the queries use.
     windows: Vec<Vec<Window>>,
-    /// Where they lie around the event, if that is always the same.
+    /// The time range of each set relative to the event, if constant.
     spans: Vec<Option<Range>>,
-    /// Where all of them lie, if it is so of each.
+    /// The range that covers all sets, if each is constant.
     all: Option<Range>,
-    /// Answers about the same rows but for their windows.
+    /// Groups of queries that select the same rows except for their windows.
     groups: Vec<Group>,
-    /// So many answers are in groups.
+    /// The number of queries in `groups`.
     answers: usize,
-    /// Aggregates of other forms: question and place among [`Code::aggregates`].
+    /// The remaining aggregates, as pairs of query ID and index into [`Code::aggregates`].
     others: Vec<(usize, usize)>,
-    /// Whether some answer may look at a string of a row.
+    /// Whether any query may read a string column.
     reads_strings: bool,
-    /// The quicker way, while it answers all questions.
+    /// The fast path, present as long as it supports every query.
     sliding_sums: Option<SlidingSums>,
 }
 

@@ -39,7 +39,7 @@ struct Answer {
 /// How many rows there are, and what they add up to.
 type CountAndSum = (i64, i128);
 
-/// The totals of the windows that a walk has left.
+/// The totals of the windows that a scan has completed.
 struct ClosedWindows<'a> {
     beginnings_us: &'a [i64],
     at_us: i64,
@@ -158,11 +158,11 @@ impl<'a, F: RuleInputs> PastRows<'a, F> {
     }
 }
 
-/// How far a walk has come.
+/// The progress of a scan.
 #[derive(Clone, Copy)]
 struct ScanPosition {
     time_offset: usize,
-    /// Where the window begins that it is in.
+    /// The start of the current window.
     after_us: i64,
     totals: CountAndSum,
 }

@@ -39,7 +39,7 @@ pub(crate) struct Syntax<'t> {
 #[derive(Debug)]
 pub(crate) enum SyntaxKind<'t> {
     Integer(i64),
-    /// A number with a point or an exponent, as it is written, without a sign.
+    /// The unsigned source text of a number with a decimal point or an exponent.
     Number(&'t str),
     Text(String),
     Binary(Vec<u8>),
@@ -56,9 +56,9 @@ pub(crate) enum SyntaxKind<'t> {
     Not(Box<Syntax<'t>>),
     Negative(Box<Syntax<'t>>),
     Operation(Operator, Box<[Syntax<'t>; 2]>),
-    /// Joined by `&&`, two or more.
+    /// Two or more operands joined by `&&`.
     Both(Vec<Syntax<'t>>),
-    /// Joined by `||`, two or more.
+    /// Two or more operands joined by `||`.
     Either(Vec<Syntax<'t>>),
     /// `condition ? this : that`
     Choice(Box<[Syntax<'t>; 3]>),

@@ -1,5 +1,5 @@
-//! What a user may do: permissions, grants of single procedures and topics, and `ALLOW` in the DDL. Every
-//! port asks here, so the answer is the same on all. It never knows how anybody has logged in.
+//! Authorization: permissions, grants on individual procedures and topics, and `ALLOW` clauses in DDL. All
+//! ports use these checks, so the result does not depend on the protocol or the authentication method.
 
 use crate::registry::RegisteredProcedure;
 use serde::{Deserialize, Serialize};
@@ -134,7 +134,7 @@ impl From<Grant> for String {
 /// The number of procedures whose authorization [`Privileges`] caches.
 pub const CALL_CACHE_SLOTS: usize = 32;
 
-/// All that some roles may do together; by default, nothing.
+/// The combined privileges of a set of roles. The default grants nothing.
 #[derive(Debug, Default)]
 pub struct Privileges {
     permissions: u16,
@@ -142,8 +142,8 @@ pub struct Privileges {
     procedures: Vec<String>,
     readable: Vec<String>,
     writable: Vec<String>,
-    /// The serials of procedures that were found allowed, each at a place that its id chooses. Names are
-    /// compared only at a procedure's first call, however many grants there are.
+    /// A cache of the serials of authorized procedures, in slots chosen by procedure ID. Names are compared
+    /// only on a procedure's first call, regardless of the number of grants.
     allowed: [AtomicU64; CALL_CACHE_SLOTS],
 }
 

@@ -66,25 +66,24 @@ pub enum RegistryError {
     TooManyProcedures,
 }
 
-/// A procedure with the tables it works on.
+/// A procedure bound to its tables.
 #[derive(Clone)]
 pub struct RegisteredProcedure {
-    /// Its position.
+    /// Its index in the registry.
     pub id: ProcedureId,
     pub procedure: Arc<Procedure>,
-    /// The store's number of each table of its schema, in the schema's order.
+    /// The store's ID for each table of its schema, in schema order.
     pub tables: Arc<[TableId]>,
-    /// [`Procedure::reads_tables`], found.
+    /// The resolved IDs of [`Procedure::reads_tables`].
     pub reads_tables: Vec<TableId>,
     /// The policy that defines this procedure, if it is the decision procedure of a pack.
     pub policy: Option<Arc<Policy>>,
     /// The policy that its compiled code evaluates.
     pub asked: Option<Arc<Policy>>,
-    /// What it must not write in clear. A pack's own procedures see to that themselves.
+    /// The columns that it must not write in plaintext. A pack's own procedures enforce this themselves.
     pub token_columns: Option<Arc<TokenColumns>>,
     origin: Origin,
-    /// Never 0, and no other entry of any registry has it, so what is known of it holds for its catalogue,
-    /// too.
+    /// A nonzero number that is unique across all registries, so it also identifies the entry's catalog.
     pub(crate) serial: u64,
 }
 

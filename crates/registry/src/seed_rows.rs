@@ -1,6 +1,6 @@
-//! The rows that a schema's file writes, by INSERT and its like or by EXEC. They are written in the
-//! transaction that first brings the file's tables into the data, so they are there once or not at all, and
-//! no later start looks at them. It never knows: how a transaction becomes durable.
+//! Seed rows that a schema file writes with EXEC or with DML such as INSERT. They are written in the
+//! transaction that first creates the file's tables, so they are applied atomically and at most once. Later
+//! startups ignore them.
 
 use crate::registry::{RegisteredProcedure, Registry};
 use std::collections::BTreeSet;

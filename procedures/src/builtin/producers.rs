@@ -9,16 +9,16 @@ use super::tables::{Tables, TollgateProducers};
 use crate::{system_call::message, transaction::Tx};
 use tollgate_storage::WriteError;
 
-/// A batch that a producer numbered.
+/// A batch with producer-assigned sequence numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerBatch {
     pub topic: i64,
     pub part: i32,
     pub producer: i64,
     pub epoch: i16,
-    /// Of its first record.
+    /// The sequence number of the first record.
     pub sequence: i32,
-    /// Its records, at least 1.
+    /// The number of records, at least 1.
     pub count: i32,
 }
 
@@ -39,7 +39,8 @@ message! {
 /// Of a batch that got no offset.
 pub const NO_OFFSET: i64 = -1;
 
-/// A batch that was taken. Eight of its sixteen bytes are sequences, eight the offset; little-endian.
+/// An accepted batch. It is encoded in 16 little-endian bytes: 8 for the sequence numbers and 8 for the
+/// offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct AcceptedBatch {
     first: i32,

@@ -34,19 +34,19 @@ const CONSTANT_BYTES_MAX: usize = 1 << 10;
 /// So many values are shown for a part of a condition at most.
 const SEEN_MAX: usize = 64;
 
-/// What a piece of an expression stands for.
+/// The result of resolving a subexpression.
 #[derive(Clone, Debug)]
 pub(crate) enum Resolved {
     Scalar(NodeId),
     Entity(usize),
     Rows(Rows),
-    /// The row that the history of that depth is at.
+    /// The current row of the history at nesting level `depth`.
     Row {
         entity: usize,
         history: usize,
         depth: usize,
     },
-    /// What a row of the history of that depth was mapped to.
+    /// The mapped value of the current row of the history at nesting level `depth`.
     Element {
         node: NodeId,
         depth: usize,

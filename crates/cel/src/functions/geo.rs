@@ -1,4 +1,5 @@
-//! Places on the earth, by latitude and longitude in degrees; and stations, by a timetable.
+//! Geographic functions over coordinates (latitude and longitude in degrees) and over stations in a
+//! timetable.
 
 use super::{Arguments, Function};
 use crate::{code::Resource, evaluate::Outcome, scalar::Scalar};

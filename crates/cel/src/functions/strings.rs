@@ -1,4 +1,4 @@
-//! Functions of texts. Places in them are counted in characters, from 0.
+//! String functions. Positions are zero-based and counted in characters.
 
 use super::{Arguments, Function};
 use crate::{

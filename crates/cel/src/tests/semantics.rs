@@ -1,4 +1,4 @@
-//! What expressions mean, one small case after another.
+//! Example-based tests of expression semantics.
 
 use super::support::{HOUR, NOW, Policy, SECOND, World};
 use crate::{Program, Truth};

@@ -1,4 +1,4 @@
-//! What `check` lets through does not surprise: packs and events that once got a wrong decision, or none.
+//! Regression tests for packs and events that passed `check` but produced a wrong decision or none.
 
 use super::*;
 use serde_json::{Value as Json, json};

@@ -1,4 +1,5 @@
-//! What happens behind a decision, on the pack `wallet`: schedules, timers, late events and verdicts.
+//! Tests of the work that follows a decision, using the `wallet` pack: schedules, timers, late events and
+//! verdicts.
 
 use super::operations::{DAY_US, MINUTE_US, World, spends, wallet_with};
 use rand::{Rng, SeedableRng, rngs::StdRng};

@@ -1,5 +1,5 @@
-//! Rules that change and remember, on the pack `wallet`: random histories are judged again and counted by
-//! hand.
+//! Tests of rule changes and stateful rules, using the `wallet` pack. Random histories are re-evaluated and
+//! compared with independent counts.
 
 use super::pack;
 use rand::{Rng, SeedableRng, rngs::StdRng};

@@ -58,14 +58,14 @@ pub struct Backtest<'a> {
     pub period: Period,
 }
 
-/// What has come of one policy so far.
+/// The accumulated backtest results of one policy.
 struct PolicyResults<'a> {
     policy: &'a Policy,
     /// The rules that a deployment would leave demoted.
     demoted: Vec<&'a str>,
     labels: Labels,
     comparison: Comparison,
-    /// Decisions in which anything differs: a score, a reason, a rule that hit.
+    /// The number of decisions with any difference, such as in the score, reasons or rule hits.
     differing: u64,
     buffers: Buffers,
 }

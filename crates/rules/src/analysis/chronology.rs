@@ -225,12 +225,12 @@ fn policy_position(policies: &[&Policy], decision: &DecisionHeader<'_>) -> Optio
     policies.iter().position(|policy| policy.id.name == decision.policy && policy.id.pack == decision.pack)
 }
 
-/// What no partition knows by itself: former rules may have written to others.
+/// History that no single partition has, because earlier rules may have written to other partitions.
 #[derive(Default)]
 pub(super) struct SharedHistory<'v> {
-    /// The changes of lists, but for those that are done again.
+    /// List changes, excluding those that the replay makes again.
     pub(super) lists: Vec<(i64, Change<'v>)>,
-    /// The times and ids of the decisions that are judged again, as far as lists or ledgers may name them.
+    /// The timestamps and IDs of the re-evaluated decisions that lists or ledgers may reference.
     writers: FxHashSet<(i64, DecisionId)>,
 }
 

@@ -84,26 +84,27 @@ system_call! {
     }
 }
 
-/// What a search has found.
+/// The results of a search for data to erase.
 #[derive(Default)]
 pub struct ErasureMatches {
     pub fingerprint: u32,
-    /// Decisions come last: what is kept beside them is found by them, should the erasure be cut short.
+    /// The matching rows. Decisions come last, because they are needed to find their related rows if the
+    /// erasure is interrupted.
     pub rows: Vec<Trace>,
-    /// How many of them each table has.
+    /// The number of matching rows per table.
     pub in_tables: BTreeMap<String, u64>,
-    /// Rows that can't be deleted one by one: those of streams, since consumers go by their offsets, and
-    /// groups of views over streams that lie in several partitions or count different values.
+    /// Rows that cannot be deleted individually: stream rows, because consumers rely on their offsets, and
+    /// groups of views over streams that span partitions or count distinct values.
     pub in_streams: BTreeMap<String, u64>,
     pub stream_ends: Vec<StreamTrace>,
-    /// So many events of the audit trail may name it.
+    /// The number of audit events that may mention the subject.
     pub in_audit_trail: u64,
 }
 
 type DecisionIds = FxHashSet<DecisionId>;
 
-/// Two events with one id get two decisions of one id if they come to different partitions, so a decision is
-/// known by both.
+/// A set of decisions, keyed by partition and ID. The ID alone is ambiguous: two events with the same ID in
+/// different partitions produce two decisions with the same ID.
 type DecisionLocations = FxHashSet<(u16, DecisionId)>;
 
 struct Search<'a, 'v> {

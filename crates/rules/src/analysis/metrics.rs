@@ -1,4 +1,4 @@
-//! What reports and back-tests count: how good some rules were, and where two versions differ.
+//! Metrics for reports and backtests: rule performance, and the differences between two versions.
 
 use super::Labels;
 use crate::{
@@ -92,7 +92,7 @@ impl Total {
     }
 }
 
-/// Some events, and the frauds among them.
+/// Totals for a set of events and for its fraudulent subset.
 #[derive(Clone, Copy, Default)]
 struct FraudTotals {
     all: Total,
@@ -127,7 +127,7 @@ pub(super) struct RuleMetrics {
     hits: FraudTotals,
     /// Hits in events that were not accepted.
     pub(super) declines: u64,
-    /// Frauds that no other rule spoke against.
+    /// The number of fraudulent events that no other rule caught.
     alone: u64,
     pub(super) last_fraud_us: Option<i64>,
 }

@@ -45,7 +45,8 @@ pub trait Progress {
     fn pace(&mut self) {}
 }
 
-/// For work in between, whose parts and steps are not told: a bar that begins again and again says nothing.
+/// A progress adapter for nested work. It hides phases and steps, because a progress bar that keeps
+/// restarting is uninformative.
 struct NestedProgress<'p>(&'p mut dyn Progress);
 
 impl Progress for NestedProgress<'_> {
@@ -84,7 +85,7 @@ impl Labels {
     }
 }
 
-/// Partitions at one moment: all of them, or one of its [`HistorySnapshot::partitions`].
+/// A point-in-time snapshot of all partitions, or of a single one from [`HistorySnapshot::partitions`].
 pub struct HistorySnapshot<'v> {
     views: &'v [ReadSnapshot],
     tables: SystemTables,

@@ -1,13 +1,13 @@
-//! A pack as it was when it made some decision, compiled again over the tables of its time. Explanations
-//! judge by it, and masks learn from it what its texts show. Never knows: where rulesets are kept.
+//! Recompiles the pack version that made a decision, against the tables of that time. Explanations use it to
+//! re-evaluate the decision, and masking uses it to determine which values its messages expose.
 
 use super::{decisions::KeptRuleset, explanation, exposure::Exposure};
 use crate::{Policy, compile, runtime::stored_decision::StoredDecision};
 use tollgate_schema::{catalog::Catalog, ddl};
 
-/// It is as large as a pack in force, and is not meant to be kept.
+/// An earlier version of a pack. It is as large as an active pack and should not be retained.
 pub struct HistoricalPack {
-    /// What its policies' numbers of tables are about.
+    /// The catalog that the policies' table IDs refer to.
     catalog: Catalog,
     policies: Vec<Policy>,
 }

@@ -532,7 +532,8 @@ pub fn first_key(
     (!key.is_null()).then(|| key.to_string())
 }
 
-/// Histories end before an event. Rows of entities, lists and ledgers are those of the present.
+/// Rule inputs whose histories end before a given event. Entity rows, lists and ledgers have their current
+/// state.
 struct InputsBefore<'a> {
     present: StoreInputs<'a>,
     events: &'a Events<'a>,

@@ -159,7 +159,7 @@ struct Scope {
 struct Masker<'a> {
     context: MaskContext<'a>,
     former: &'a [Arc<Exposure>],
-    /// Those that were met so far. An answer has hundreds of decisions, and few of these.
+    /// The scopes seen so far. A response has hundreds of decisions but few scopes.
     scopes: Vec<Rc<Scope>>,
     unknown_rulesets: Vec<(String, Ruleset)>,
     has_masked: bool,

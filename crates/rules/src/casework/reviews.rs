@@ -47,7 +47,7 @@ system_call! {
     }
 }
 
-/// A review, and its partition.
+/// The decision ID and partition of a review.
 type ReviewLocation = (DecisionId, usize);
 
 /// What a reviewer has to know of its queue. `None`: it has none.

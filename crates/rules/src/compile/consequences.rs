@@ -14,7 +14,7 @@ use toml::Spanned;
 /// What a holder can have unless the ledger says.
 const MOST: i64 = 100;
 
-/// Something that was compiled or why it was not, behind the byte of the file at which it stands.
+/// A byte offset in the source file, and the result of compiling the item at that offset.
 type Located<T> = (usize, Result<T, String>);
 
 /// The ledgers that a policy declares.

@@ -1,6 +1,6 @@
-//! What policies find when they are compiled: the tables, the other policies of their pack, and the names
-//! that come of them. `player.bets` is the table BETS, whose rows lie together by the column that the player
-//! is.
+//! The context for compiling policies: the tables, the pack's other policies, and the names derived from
+//! them. For example, `player.bets` resolves to the table BETS, clustered by the column that identifies the
+//! player.
 
 use super::{PolicyCompiler, consequences::ledgers_of, event::EventColumns};
 use crate::{
@@ -21,11 +21,11 @@ pub(super) struct CompileContext<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) pack: &'a PackDef,
     pub(super) models: super::models::ModelCache,
-    /// What the events of each policy are called.
+    /// The name of each policy's event history.
     pub(super) histories: Vec<EventHistory>,
-    /// So many of those are of the pack's own policies. They come first, and then all other histories.
+    /// The number of leading `histories` that belong to the pack's own policies.
     pub(super) own_histories: usize,
-    /// Those of all policies: one reads what another gives.
+    /// The ledgers of all policies, because one policy can read points that another awards.
     pub(super) ledgers: Vec<Ledger>,
     pub(super) own_tables: SystemTables,
 }

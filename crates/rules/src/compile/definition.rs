@@ -297,7 +297,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Members<T> {
     }
 }
 
-/// A table, or the text that stands for one whose other keys are left out.
+/// A TOML table, or a string that is shorthand for a table with its other keys omitted.
 #[derive(Debug)]
 pub(crate) struct Shorthand<T>(pub(crate) T);
 

@@ -1,22 +1,22 @@
-//! What is found in the files of a pack: errors, and what is probably not meant as it stands.
+//! Errors and warnings about the files of a pack.
 
 use std::{fmt, ops::Range};
 
 /// Locating a finding scans its file. Beyond this many, only the first of each severity is recorded.
 const FINDINGS_MAX: usize = 1_000;
 
-/// Something about a pack, and where it stands.
+/// An error or warning with its source location.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Diagnostic {
     /// The file's name in the pack.
     pub file: String,
-    /// Both from 1; columns are characters.
+    /// The line and column are one-based. Columns are counted in characters.
     pub line: usize,
     pub column: usize,
-    /// Otherwise it is a warning.
+    /// True for an error, false for a warning.
     pub is_error: bool,
-    /// A warning about what would not do what it says. It is an error in a pack that is new; one that is in
-    /// force goes on, and one that was still explains its decisions.
+    /// Whether this warns of a construct that would not behave as written. In a new pack this is an error. An
+    /// active pack keeps running, and a historical pack can still explain its decisions.
     #[serde(skip)]
     pub is_mistake: bool,
     pub message: String,
@@ -37,7 +37,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Gathers what is found in one file.
+/// A collector for the diagnostics of one file.
 pub(crate) struct Diagnostics<'a> {
     file: &'a str,
     text: &'a str,

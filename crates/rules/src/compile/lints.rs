@@ -1,7 +1,7 @@
-//! What compiles, and would not do what it says: points that count for nothing, an action that nobody is
-//! told, a constant without a value. [`super::validate`] has the mistakes that are about tables, and
-//! [`super::actions`] those about what actions mean. See
-//! [`Finding::is_mistake`](crate::Diagnostic::is_mistake) for why these are no errors here.
+//! Lints for constructs that compile but would not behave as written: points with no effect, an action that
+//! is never reported, or a constant without a value. [`super::validate`] has the lints for tables, and
+//! [`super::actions`] those for the meaning of actions. See
+//! [`Diagnostic::is_mistake`](crate::Diagnostic::is_mistake) for why these are not errors at this stage.
 
 use super::{PolicyCompiler, event::EventColumns, length_us};
 use crate::{

@@ -1,5 +1,6 @@
-//! Whether a compiled policy fits its tables: its rules find the rows that they ask for, and each table takes
-//! what it is given. What does not fit is a [mistake](crate::Diagnostic::is_mistake). Never knows: rows.
+//! Validates a compiled policy against its table definitions: rules must be able to find the rows they query,
+//! and each table must accept the values written to it. A mismatch is reported as a
+//! [mistake](crate::Diagnostic::is_mistake).
 
 use super::PolicyCompiler;
 use crate::{

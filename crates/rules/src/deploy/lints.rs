@@ -1,7 +1,12 @@
-//! What a pack may say and probably does not mean: rules that never hit, that are hidden by others or leave a
-//! gap between them, levels that no event reaches, misspelt actions, columns, labels and streams that nothing
-//! fills, windows that are longer than events are kept, and operands that can't be meant. Looked for when
-//! rules are checked; a server that starts, or that gets another table, has no use for it.
+//! Lints for valid but probably unintended constructs in a pack:
+//!
+//! - rules that never hit, are hidden by other rules, or leave gaps;
+//! - unreachable levels and misspelled actions;
+//! - columns, labels and streams that are never written;
+//! - windows longer than the event retention period;
+//! - implausible operands.
+//!
+//! They run when rules are checked, but not at startup or when a table is added.
 
 use crate::{
     casework::masking,
@@ -32,7 +37,7 @@ const ROWS_COMPARED_MAX: usize = 1_000;
 const COMPARISONS_MAX: usize = 2_000;
 const ACTIONS_MAX: usize = 100;
 
-/// Where something stands: a file, its text, and a byte of it.
+/// A file name, the file's text, and a byte offset into it.
 type SourceLocation<'a> = (&'a str, &'a str, usize);
 
 /// `policies`: what the pack was compiled to, over that catalogue.

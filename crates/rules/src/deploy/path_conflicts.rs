@@ -1,4 +1,4 @@
-//! Paths of the HTTP port that policies of two packs claim. Within one pack, its compilation finds them.
+//! Detects HTTP paths claimed by policies in different packs. The compiler detects conflicts within a pack.
 
 use crate::{
     CompiledCatalog, PackError, Policy,

@@ -1,5 +1,5 @@
-//! A JSON object as the parameters of a policy's procedure: each column from where its [`Input`] says.
-//! Members that nobody asks for are passed over.
+//! Converts a JSON object to the parameters of a policy's procedure. Each column is read from the location
+//! given by its [`Input`]. Unused members are ignored.
 
 use crate::model::{Input, Reading};
 use serde::{

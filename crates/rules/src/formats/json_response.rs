@@ -1,4 +1,4 @@
-//! The answer to an event as JSON, with the members that its policy names, in their order.
+//! Encodes the JSON response to an event, with the members and order that its policy specifies.
 
 use crate::model::{EventTable, OutputField, Outputs, iso};
 use tollgate_schema::{codec::ParamReader, value::Value};

@@ -29,7 +29,7 @@ pub struct HttpEndpoint {
     pub format: Format,
     /// The response code of each action in that format.
     pub(crate) codes: Vec<(String, String)>,
-    /// For each parameter, where it is in the body.
+    /// The location of each parameter in the request body.
     pub inputs: Vec<Input>,
 }
 
@@ -37,10 +37,10 @@ pub struct HttpEndpoint {
 #[derive(Debug)]
 pub struct KafkaEndpoint {
     pub topic: String,
-    /// `None`: as the topic's own properties say.
+    /// If `None`, the topic's properties apply.
     pub on_error: Option<OnError>,
     pub format: Format,
-    /// For each parameter, where it is in the record.
+    /// The location of each parameter in the record.
     pub inputs: Vec<Input>,
 }
 

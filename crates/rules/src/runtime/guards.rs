@@ -168,12 +168,12 @@ pub(crate) fn attach(pack: &PackDef, policies: &mut [Policy]) {
     }
 }
 
-/// Compares a policy's counters with its guards.
+/// A monitor that checks a policy's counters against its guards.
 pub struct GuardMonitor {
     policy: Arc<Policy>,
-    /// How many the policy had made when it last began to count.
+    /// The policy's decision count at the start of the current counting window.
     decisions: u64,
-    /// Those that it has counted since then under earlier compilations of the policy.
+    /// The decisions in this window that were made by earlier compilations of the policy.
     former_decisions: u64,
 }
 

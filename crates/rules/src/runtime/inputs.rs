@@ -1,4 +1,4 @@
-//! What rules look at, in the store: the rows of the entities that an event is about, ledgers, and lists.
+//! Reads rule inputs from the store: the rows of an event's entities, ledgers and lists.
 
 use super::buffers::with_key;
 use crate::model::{DataSources, EntityPath, HistoryPath, ListUse, MADE, clip, with_text_of};
@@ -36,7 +36,7 @@ impl<'a> Stores<'a> {
     }
 }
 
-/// For one event.
+/// The rule inputs for one event.
 pub struct StoreInputs<'a> {
     sources: &'a DataSources,
     home: &'a Store,

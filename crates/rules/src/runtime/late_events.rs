@@ -1,5 +1,6 @@
-//! An event that comes after younger ones of its entity is counted by its own time. Their decisions stay; an
-//! alert tells of each that would have been another, by the rules, lists and ledgers of the present.
+//! Out-of-order events. An event that arrives after newer events of its entity is counted at its own
+//! timestamp. The decisions on the newer events stand, but an alert reports each one that would have differed
+//! under the current rules, lists and ledgers.
 
 use super::{
     buffers::Buffers,
@@ -21,10 +22,10 @@ use tollgate_schema::{
 /// So many of the youngest are judged again: the late event's caller waits for that.
 const DECISIONS_MAX: usize = 32;
 
-/// A decision about a younger event.
+/// A decision on an event that is newer than the late one.
 pub(crate) struct LaterDecision {
     decided: IdentifiedDecision<'static>,
-    /// Its own row, and those of its time that came after it.
+    /// That event's row, and the rows with the same timestamp that arrived after it.
     unseen: Vec<RowBuf>,
 }
 

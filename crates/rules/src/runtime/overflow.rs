@@ -1,7 +1,6 @@
-//! Which rules count as hit when their numbers are too large to be computed. The decision must be as strict
-//! as any one of them would have made it. And which count as unknown, when they can't be computed otherwise.
-//!
-//! Never knows: where the numbers came from.
+//! Determines which rules count as hits when their arithmetic overflows. The decision must be as strict as
+//! any one of those rules would have made it. Also determines which rules count as unknown when they cannot
+//! be evaluated for other reasons.
 
 use crate::model::{Case, Rule, RuleLogic, are_of_one_table, is_before};
 use std::collections::BTreeMap;

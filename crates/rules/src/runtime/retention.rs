@@ -1,6 +1,6 @@
-//! How long a decision stays, with its labels and its review: as long as its event's row. The TTL of that
-//! table may have changed since the decision was made, so the time in a row's `EXPIRES` counts only when no
-//! policy knows the event any more. Never knows: who deletes the rows, and at what pace.
+//! Decision retention. A decision, its labels and its review are retained as long as the event's row. That
+//! table's TTL may have changed since the decision, so a row's `EXPIRES` column applies only when no policy
+//! recognizes the event anymore. The caller deletes the rows.
 
 use super::{
     stored_decision::{DecisionHeader, StoredDecision},
@@ -84,14 +84,14 @@ enum RecordKind {
     Review,
 }
 
-/// Tells which rows of the table of decisions, of labels or of reviews have expired.
+/// An expiry check for the rows of the decision, label or review table.
 pub struct DecisionRetention<'a> {
     store: &'a Store,
     kept: RecordKind,
     decisions: TableId,
-    /// `None`: the registry has not followed a change of the schema yet, and nothing expires until it has.
+    /// `None` while the registry lags behind a schema change. Nothing expires until it catches up.
     policies: Option<Vec<&'a Policy>>,
-    /// Of their tables' TTLs.
+    /// The shortest TTL among the policies' tables, in microseconds.
     shortest_us: i64,
 }
 

@@ -1,5 +1,5 @@
-//! What rules write when they hit, in the transaction that judges: points, tags, entries of lists, columns of
-//! entities' rows. Explanations tell of it by the same choice of rules.
+//! Applies the side effects of rule hits in the decision's transaction: points, tags, list entries and entity
+//! column updates. Explanations use the same rule selection to report them.
 
 use super::{
     ledgers::NewEntry, lists, precedence, stored_decision::IdentifiedDecision, system_tables::Partitions,

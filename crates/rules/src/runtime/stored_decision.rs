@@ -1,6 +1,6 @@
-//! A decision as it is kept: what was judged, what was seen, what came of it. Written once and read for as
-//! long as the event's row stays, so its form never changes but by a new version. It is a parameter set: each
-//! value says its type.
+//! The storage format of a decision: the event, the observed values and the result. A decision is written
+//! once and read for as long as the event's row is retained, so any format change requires a new version. It
+//! is encoded as a parameter set, in which each value carries its type.
 
 use crate::model::{DecisionId, Evaluation, EventTable, Ruleset, Texts};
 use sha2::{Digest, Sha256};
@@ -37,19 +37,19 @@ const VERSION: i8 = 1;
 /// Stands for the circumstances among the event's columns.
 const CIRCUMSTANCES: [u8; MARK_BYTES] = [0; MARK_BYTES];
 
-/// What most decisions have nothing of. It is written as one more value of the event: a server that does not
-/// know it passes it over like a dropped column, so an upgrade can be taken back.
+/// Optional data that most decisions lack. It is encoded as an extra event value, which older servers skip
+/// like a dropped column, so an upgrade can be rolled back.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DecisionExtras<'a> {
-    /// Rules that hit and did not count: they were suppressed or demoted.
+    /// Rules that hit but had no effect, because they were suppressed or demoted.
     pub muted: Vec<Cow<'a, str>>,
-    /// What rules read in the rows of entities, by [`row_mark`]; `None`: there was no row. Anybody may
-    /// write those rows, so nothing else remembers how they were.
+    /// The values that rules read from entity rows, keyed by [`row_mark`]; `None` if the row did not exist.
+    /// Any writer can modify those rows, so this is the only record of their values at the time.
     pub row_values: Vec<(i64, Option<Value>)>,
     pub shadow: Option<ShadowEvaluation<'a>>,
 }
 
-/// What the rules in the shadow would have done.
+/// The result that the shadow rules would have produced.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShadowEvaluation<'a> {
     pub ruleset: Ruleset,
@@ -71,7 +71,7 @@ pub(crate) fn marks(names: &[String]) -> Vec<u8> {
     names.iter().flat_map(|name| Sha256::digest(name).into_iter().take(MARK_BYTES)).collect()
 }
 
-/// Bytes that are no decision.
+/// The error for bytes that cannot be decoded as a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a stored decision can't be read: it is damaged, or of a newer version")]
 pub struct CorruptDecision;
@@ -215,16 +215,17 @@ impl StoredDecision<'_> {
     }
 }
 
-/// The beginning of a stored decision. It is read without allocating, by those who look through millions.
+/// The leading fields of a stored decision. They are decoded without allocating, for scans over millions of
+/// decisions.
 pub struct DecisionHeader<'a> {
     pub(crate) pack: Cow<'a, str>,
     pub(crate) policy: Cow<'a, str>,
     pub(crate) ruleset: Ruleset,
     pub(crate) decided_us: i64,
     pub(crate) at_us: i64,
-    /// How many values the event has; the circumstances count as one.
+    /// The number of event values. [`DecisionExtras`] counts as one.
     count: usize,
-    /// They come next.
+    /// The undecoded remainder, starting with the event values.
     rest: Values<'a>,
 }
 
@@ -473,7 +474,7 @@ impl<'a> Values<'a> {
     }
 }
 
-/// A decision with its id.
+/// A decision with its ID.
 pub struct IdentifiedDecision<'a> {
     pub(crate) id: DecisionId,
     pub decision: StoredDecision<'a>,

@@ -1,5 +1,5 @@
-//! How rules reach the server's own tables, and the partitions that a transaction has: one, all, or the
-//! single store of a back-test. Never knows: what the rows mean.
+//! Gives rules access to the system tables and to a transaction's partitions: one partition, all of them, or
+//! the single store of a backtest.
 
 use super::{
     buffers::with_key,
