@@ -38,7 +38,7 @@ pub struct S3Config {
     pub ca: PathBuf,
 }
 
-/// Where backups are kept, or the files of the lake.
+/// The storage location for backups or data lake files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupDestination {
     Directory(PathBuf),

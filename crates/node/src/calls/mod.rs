@@ -1,10 +1,13 @@
-//! How calls reach the executors: [`router`] finds a client's call its partitions; [`system`] is how the server
-//! calls its own procedures; [`single`] a client's call, for a front end that waits for its reply;
-//! [`stream_read`] hands a stream's rows to readers; [`schema_change`] changes what tables there are;
-//! [`latency`] counts how long calls took; [`slots`] admits slow work that runs beside them;
-//! [`forwarded`] runs a forwarded request exactly once.
+//! Dispatches procedure calls to the executors.
 //!
-//! It never knows: a protocol's bytes.
+//! - [`router`] routes a client's call to its partitions.
+//! - [`system`] calls system procedures on behalf of the server.
+//! - [`single`] runs one client call for a front end that awaits the reply.
+//! - [`stream_read`] delivers stream rows to readers.
+//! - [`schema_change`] applies schema changes.
+//! - [`latency`] records call latency.
+//! - [`slots`] provides admission control for slow work that runs alongside calls.
+//! - [`forwarded`] runs a forwarded request exactly once.
 
 pub mod change_control;
 pub mod forwarded;

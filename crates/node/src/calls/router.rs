@@ -31,13 +31,13 @@ use tollgate_schema::{
     ring::Ring,
 };
 
-/// Why a call did not come in.
+/// The reason a call was not admitted.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum AdmissionError {
-    /// `hint`: which one may have been meant, to be read behind the name; empty if none is near.
+    /// `hint` suggests a similar name and is appended to the message. It is empty if there is no close match.
     #[error("Procedure {name} was not found{hint}")]
     UnknownProcedure { name: String, hint: String },
-    /// A schema declares it, and it does not run here: why.
+    /// The procedure is declared in a schema but cannot run here, for the given reason.
     #[error("{0}")]
     DeclaredOnly(String),
     #[error(transparent)]

@@ -40,11 +40,11 @@ use tollgate_sys::{
     threads::{leave_inherited_processor, lower_priority},
 };
 
-/// Who works on tables and has to agree to a change of them.
+/// A component that depends on the schema and can veto changes to it.
 pub trait SchemaDependent: Send + Sync {
-    /// Why it could not go on with these procedures and tables.
+    /// Returns an error if the component cannot work with these procedures and tables.
     fn check(&self, registry: &Registry) -> Result<(), String>;
-    /// They are in force.
+    /// Notifies the component that `registry` is now active.
     fn follow(&self, registry: &Registry);
 }
 
@@ -71,20 +71,20 @@ pub struct SchemaChanges {
     former_registry: Mutex<Option<Arc<Registry>>>,
 }
 
-/// Why the schema was not changed.
+/// The reason a schema change was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum SchemaRejection {
     #[error(transparent)]
     Change(#[from] SchemaChangeError),
     #[error("{0}")]
     User(String),
-    /// What is to be changed is not there.
+    /// The object to change does not exist.
     #[error("{0}")]
     Unknown(String),
-    /// Whoever asks may not make that change.
+    /// The caller lacks permission for the change.
     #[error("{0}")]
     Forbidden(String),
-    /// A node with an older program would end at a word that it does not know.
+    /// A node running an older version would exit on syntax that it does not recognize.
     #[error("new DDL and new rules have to wait, for {0}")]
     Upgrade(String),
     /// A deployment would overwrite changes that its author has not seen.
@@ -397,7 +397,7 @@ fn failed() -> SchemaRejection {
     SchemaRejection::User("the server failed at it; its log says where".to_string())
 }
 
-/// Makes the change that somebody asks for of the registry and the time, when its turn has come.
+/// A callback that plans a queued change from the registry and time that are current when it runs.
 type ChangeBuilder = Box<dyn FnOnce(&Registry, i64) -> Planning + Send>;
 type Planning = Result<(SchemaChange, Vec<String>), SchemaRejection>;
 

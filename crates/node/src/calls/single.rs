@@ -21,13 +21,13 @@ use tollgate_engine::{
 use tollgate_registry::registry::ProcedureId;
 use tollgate_sys::clock;
 
-/// What is to be called.
+/// A procedure call to submit.
 pub struct SingleCall<'a> {
     /// Admitted by the router.
     pub procedure: ProcedureId,
     /// The parameter set.
     pub parameters: Vec<u8>,
-    /// The partition that the caller names.
+    /// The partition specified by the caller.
     pub destination: Option<i32>,
     /// An idempotency key.
     pub identity: Option<&'a [u8]>,

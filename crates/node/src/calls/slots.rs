@@ -30,7 +30,7 @@ impl From<tokio::task::JoinError> for SlotError {
     }
 }
 
-/// Work that runs or waits.
+/// A permit for a running or queued task.
 struct Permit(Arc<Slots>);
 
 impl Drop for Permit {

@@ -1,6 +1,6 @@
-//! How the server calls procedures of its own, whoever in it wants something of the partitions: any number
-//! of calls at once, each executor's handed over together; the answers come when all of them are there. A
-//! call is a value, and its answer another ([`system_call`]): there is no other way.
+//! Calls system procedures on behalf of server components. Any number of calls can be submitted together.
+//! They are batched per executor, and the results are returned once all have completed. Calls and results are
+//! always typed values; see [`system_call`].
 //!
 //! [`system_call`]: tollgate_procedures::system_call
 
@@ -28,7 +28,7 @@ use tollgate_registry::registry::ProcedureId;
 use tollgate_schema::codec::frame::{self, Frame};
 use tollgate_sys::clock;
 
-/// Calls that will be handed over together.
+/// A batch of calls to submit together.
 pub struct SystemCalls<'a> {
     router: &'a CallRouter,
     bytes: Vec<u8>,
@@ -38,7 +38,7 @@ pub struct SystemCalls<'a> {
     in_need: bool,
 }
 
-/// Which of the calls it is, and what it answers.
+/// The index of a call in its batch, typed by its result.
 pub struct CallHandle<A>(usize, PhantomData<fn() -> A>);
 
 impl<'a> SystemCalls<'a> {
@@ -233,11 +233,11 @@ impl Pending {
     }
 }
 
-/// The answers to some calls, to be taken by their places.
+/// The results of a batch, retrieved by [`CallHandle`].
 #[derive(Default)]
 pub struct CallResults(Vec<Option<CallResult>>);
 
-/// A response frame, or why the call was not done.
+/// A response frame, or the reason the call failed.
 type CallResult = Result<Vec<u8>, Failure>;
 
 impl CallResults {
@@ -250,8 +250,8 @@ impl CallResults {
     }
 }
 
-/// Takes the answers to some calls: the handle of each is its place. How long they took is not counted: they
-/// are parts of requests.
+/// A collector for the replies to a batch. The handle of each call is its index. Latency is not recorded,
+/// because the calls are parts of larger requests.
 struct ReplyCollector(Mutex<CollectedReplies>);
 
 struct CollectedReplies {

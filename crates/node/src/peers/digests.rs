@@ -1,6 +1,6 @@
-//! Digests of frozen views, by which the nodes prove that their copies are equal. The leader marks a block of
-//! one partition after the other; every node freezes the partition behind it and reads the view here, on a
-//! thread that calls have precedence over.
+//! Digests of read snapshots, which verify that replicas are identical. The leader marks a block in each
+//! partition in turn. Every node takes a snapshot of the partition after that block and hashes it here, on a
+//! thread with lower priority than calls.
 
 use crate::runtime::{executor::Input, executors::Executors, replication::Replication, thread::spawn};
 use anyhow::Result;

@@ -170,10 +170,10 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
         .write(&config.data_dir)
 }
 
-/// The answers of the seeds. A node that waits for a cluster does not answer.
+/// The responses of the seed nodes. A node that is waiting for a cluster does not respond.
 #[derive(Default)]
 struct SeedResponses {
-    /// For people; each begins with a semicolon.
+    /// A human-readable summary, in which each response starts with a semicolon.
     text: String,
     /// The seeds that belong to a cluster.
     members: Vec<Introduction>,

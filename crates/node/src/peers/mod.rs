@@ -1,14 +1,18 @@
-//! The other nodes of a cluster (docs/CLUSTER.md): where they are, the connections to them, and where a
-//! client's call has to go. What is decided about leaders and members is `tollgate_cluster::consensus`.
+//! Cluster networking (docs/CLUSTER.md): peer addresses, peer connections, and the routing of client calls.
+//! Leadership and membership decisions are made in [`tollgate_cluster::consensus`]. Client protocols and the
+//! contents of rounds are opaque to this module.
 //!
-//! In reading order: `profile`, what a node says of itself; `link`, a connection and its greeting; `joining`,
-//! how a data directory comes to belong to a cluster; `epoch`, how a restored cluster fences the old one;
-//! `roster`, the nodes that are known; `cluster`, the handle of front ends, with the `report` for operators;
-//! `transport`, the thread that carries frames, and `outlet`, where they leave; `transfer`, snapshots on
-//! their way; `relay`, clients that are passed on to the leader; `comparer`, digests of the rows.
-//! `admission` limits unauthenticated connections. `forwarding` and `ticket` hide a failover from clients.
-//!
-//! It never knows: a client's protocol, what is in a round.
+//! In reading order:
+//! - [`profile`]: the metadata that a node advertises.
+//! - [`link`]: a peer connection and its handshake. `admission` limits unauthenticated connections.
+//! - [`joining`] adds a data directory to a cluster.
+//! - `epoch` lets a restored cluster fence the old one.
+//! - `roster`: the known nodes.
+//! - [`cluster`]: the handle used by front ends. [`report`]: the cluster status for operators.
+//! - [`transport`]: the thread that sends and receives frames. [`send_queue`]: outgoing frames.
+//! - `transfer`: snapshot transfer.
+//! - [`relay`] forwards clients to the leader. [`forwarding`] and [`ticket`] hide a failover from them.
+//! - [`digests`] compares replicas.
 
 mod admission;
 pub mod cluster;

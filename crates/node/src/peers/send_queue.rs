@@ -1,8 +1,8 @@
-//! The frames on their way into one connection. Whoever has made a few small ones writes them himself, for to
-//! wake the peers' thread costs more than the write. That thread writes the rest: what is large, and what the
-//! socket has no room for.
+//! The queue of outgoing frames for a peer connection. A sender with a few small frames writes them directly,
+//! because waking the transport thread costs more than the write. That thread writes large frames and any
+//! that do not fit in the socket buffer.
 //!
-//! Runs on: any thread, and none ever waits here. It never knows: who is at the other end.
+//! The queue can be used from any thread and never blocks.
 
 use super::link;
 use crate::runtime::replication::Network;
@@ -25,7 +25,7 @@ const WRITE_BYTES: usize = 256 << 10;
 /// Entries of more bytes than this are worth waking the peers' thread for.
 const DIRECT_BYTES_MAX: usize = 64 << 10;
 
-/// By member: the outlet for what is urgent, then that for entries.
+/// The two queues of each member: the first for urgent frames, the second for log entries.
 #[derive(Default)]
 pub struct SendQueues(pub(super) RwLock<BTreeMap<u64, [Arc<SendQueue>; 2]>>);
 
@@ -43,10 +43,10 @@ impl Network for SendQueues {
 
 #[derive(Default)]
 pub(super) struct SendQueue {
-    /// `None` without a connection: frames are lost then, for they would be out of date by the next.
+    /// `None` while disconnected. Frames are then dropped, because they would be stale after reconnecting.
     frames: Mutex<Option<VecDeque<Frame>>>,
     writer: Mutex<Option<Writer>>,
-    /// Something is left for [`SendQueue::serve`].
+    /// Wakes [`SendQueue::serve`] when unwritten data remains.
     leftover: Notify,
 }
 

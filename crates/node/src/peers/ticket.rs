@@ -25,12 +25,12 @@ pub struct Ticket {
     receipts: Vec<u8>,
 }
 
-/// How a channel ended, known once this node's log holds everything that was committed through it.
+/// The reason a channel closed, known once this node's log holds everything committed through it.
 #[derive(Clone, Copy)]
 pub enum CloseReason {
-    /// The leader is still in office.
+    /// The leader has not changed.
     Disconnected,
-    /// The leader was killed, paused, cut off or deposed.
+    /// The leader was killed, paused, partitioned away or deposed.
     Replaced {
         last_heard: Instant,
     },

@@ -32,11 +32,11 @@ pub struct Client {
     pub channel: Option<Arc<Channel>>,
 }
 
-/// What a node knows for certain of a client, and tells its leader.
+/// The verified identity of a client, which a node forwards to the leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClientIdentity {
     pub address: SocketAddr,
-    /// Its certificate has this name, or it has logged in as this user at the node that it came to.
+    /// The name in the client's certificate, or the user it authenticated as at the node it connected to.
     pub user: Option<String>,
     /// The ID of that user, if the client has logged in at the forwarding node.
     pub user_id: Option<i64>,

@@ -1,4 +1,5 @@
-//! Who can reach the node: said at every start, and refused where strangers could read or change the data.
+//! Reports the node's network exposure at every startup, and rejects configurations that would let untrusted
+//! clients read or modify data.
 
 use super::listeners::Addresses;
 use anyhow::{Result, bail};

@@ -1,13 +1,13 @@
-//! Lines of the log that strangers can cause as often as they like: one of a kind in a while, which says how
-//! many were left out. It never knows: what happened, or the time.
+//! Rate limiting for log messages that untrusted clients can trigger at will. Each kind is logged once per
+//! interval, with a count of the suppressed messages. The caller provides the time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use tollgate_config::limits;
 
-/// One kind of line.
+/// The rate limiter for one kind of log message.
 #[derive(Debug, Default)]
 pub(crate) struct ThrottledLog {
-    /// When the next may be written, in microseconds of the caller's clock.
+    /// The earliest time for the next message, in microseconds on the caller's clock.
     next_us: AtomicU64,
     left_out: AtomicU64,
 }

@@ -1,8 +1,10 @@
-//! Who comes in: [`listeners`] are the sockets, [`port`] accepts connections, each as a [`client`];
-//! [`slots`] decides who stays when there are too many, [`exposure`] says who can come at all, [`log_throttle`]
-//! keeps the log short about them.
+//! Protocol-independent handling of client connections.
 //!
-//! It never knows: a protocol.
+//! - [`listeners`]: the listening sockets.
+//! - [`port`] accepts connections, each represented by a [`client`].
+//! - `slots` enforces connection limits and chooses connections to evict.
+//! - [`exposure`] checks from where the node is reachable.
+//! - `log_throttle` rate-limits log messages about clients.
 
 pub mod client;
 pub mod disconnect;

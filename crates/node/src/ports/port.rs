@@ -44,10 +44,11 @@ pub struct Ports {
     pub tls: Option<Arc<ServerTls>>,
 }
 
-/// Is told the protocol and the address of a client whose TLS was refused, and why.
+/// A callback for a failed TLS handshake. It receives the protocol, the client's address and the reason.
 pub type TlsFailureHook = Arc<dyn Fn(&'static str, SocketAddr, &str) + Send + Sync>;
 
-/// What those are told who don't come in, in their protocol; nothing, where it has no words for that.
+/// Protocol-specific responses sent to rejected connections. A message is empty if the protocol cannot
+/// express it.
 #[derive(Clone, Default)]
 pub struct RejectMessages {
     pub no_place: Bytes,
@@ -362,7 +363,7 @@ impl Port {
     }
 }
 
-/// A connection's, as long as it lives.
+/// A slot that a connection holds for its lifetime.
 pub struct ConnectionSlot {
     port: Arc<Port>,
     id: u64,
@@ -433,7 +434,7 @@ impl Drop for ConnectionSlot {
     }
 }
 
-/// Something a connection is owed.
+/// A guard for a request that awaits its response.
 pub struct InFlight(Arc<ConnectionSlot>);
 
 impl Drop for InFlight {

@@ -1,12 +1,15 @@
-//! Which connections of a port have a place, and which one gives way when none is left.
+//! Connection limits and eviction for a port.
 //!
-//! Nothing is known of a stranger but his address and what he did so far. So whoever did least goes first: a
-//! connection that has not logged in or sent a request, the oldest before the others; then one that logged in
-//! and never called; then the caller who was silent longest, if that was long. Whoever calls keeps his place,
-//! and a newcomer is turned away. For operators there are a few places more, of which the next one always
-//! gets one.
+//! Only a client's address and past activity are known, so the least active connection is evicted first:
 //!
-//! Decides without IO; time comes in. It never knows: a protocol.
+//! - first, connections that have neither logged in nor sent a request, oldest first;
+//! - next, connections that logged in but never made a call;
+//! - last, the caller that has been idle longest, if it exceeds the idle threshold.
+//!
+//! Active callers keep their slots, and the new connection is rejected instead. A few extra slots are
+//! reserved for operators, and a new operator connection always gets one.
+//!
+//! This module performs no I/O. The caller provides the time.
 
 use rustc_hash::FxHashMap;
 use std::{
@@ -19,18 +22,18 @@ use std::{
 };
 use tokio::task::AbortHandle;
 
-/// Of one port.
+/// The connection limits of a port.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlotLimits {
     pub(crate) places: usize,
-    /// Of those, for one address beyond this machine.
+    /// The maximum number of those slots for one remote address.
     pub(crate) per_address: usize,
-    /// Beyond all of them.
+    /// The number of additional slots reserved for operators.
     pub(crate) for_operators: usize,
-    /// Whether an operator may come from anywhere, because the port looks at what he asks for; else he comes
-    /// from this machine.
+    /// Whether the port inspects requests, so that operators may connect from any address. Otherwise they
+    /// must connect from the local machine.
     pub(crate) looks_at_requests: bool,
-    /// A caller who was silent for so long gives way.
+    /// The idle time after which a caller can be evicted, in microseconds.
     pub(crate) silence_us: u64,
 }
 
@@ -46,15 +49,15 @@ pub enum Reason {
     Memory,
 }
 
-/// What a connection does. It says so itself, and takes no lock for it.
+/// The activity of a connection, which the connection updates without locking.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
     pub(crate) has_logged_in: AtomicBool,
-    /// When it called last, in microseconds; 0: never.
+    /// The time of the last call in microseconds, or 0 if there was none.
     pub(crate) called_us: AtomicU64,
-    /// Requests that are being answered, where the port counts them.
+    /// The number of requests in flight, if the port tracks them.
     pub(crate) under_way: AtomicU32,
-    /// What serves it, known before the next connection is let in.
+    /// The task that serves the connection. It is set before the next connection is admitted.
     pub(crate) task: OnceLock<AbortHandle>,
 }
 
@@ -65,8 +68,8 @@ enum Stage {
     Caller,
 }
 
-/// Who gives way first: by stage, since when it lasts, and number. What is kept of a connection is from when
-/// it was looked at last; since then it can only have moved backwards in this order.
+/// The eviction order: stage, start time of the stage, and connection ID. A stored rank dates from the last
+/// time the connection was examined. The actual rank can only have moved later since then.
 type EvictionRank = (Stage, u64, u64);
 
 impl Activity {
@@ -96,7 +99,7 @@ enum Row {
     Of(IpAddr),
 }
 
-/// The connections that have a place, ranked by how soon each would give way.
+/// The connections that hold a slot, in eviction order.
 pub(crate) struct SlotTable {
     rules: SlotLimits,
     taken: FxHashMap<u64, OccupiedSlot>,
@@ -104,7 +107,7 @@ pub(crate) struct SlotTable {
     last_id: u64,
 }
 
-/// A place that was given, and who had to go for it.
+/// A granted slot, and the connection evicted to free it, if any.
 pub(crate) struct SlotGrant {
     pub(crate) id: u64,
     pub(crate) conduct: Arc<Activity>,

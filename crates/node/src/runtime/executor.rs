@@ -102,10 +102,10 @@ impl Input {
     }
 }
 
-/// What an executor is told of the replicated log, in order.
+/// A notification from the replicated log to an executor, delivered in order.
 pub enum LogNotification {
     Log(Arc<EventBatch>),
-    /// Another node's snapshot of one of its partitions.
+    /// A snapshot of one of the executor's partitions, received from another node.
     Snapshot(PartitionId, Box<PartitionState>),
 }
 

@@ -1,9 +1,11 @@
-//! The threads around the engine: [`executor`]s with their [`mailbox`]es, [`log_thread`], [`snapshot_thread`]
-//! and [`watchdog`]; [`executors`], what others ask of them; [`status_board`], where they say how they are;
-//! [`replication`], the log that they share, with its `backlog`; the data [`directory`] with its
-//! [`snapshot_files`] and its [`log_end`], how it is [`recover`]ed, and the [`upgrade`] of an old one.
+//! The threads and files that run the engine, independent of any client protocol.
 //!
-//! It never knows: a protocol.
+//! - [`executor`], [`log_thread`], [`snapshot_thread`] and [`watchdog`] are the threads. Each executor has a
+//!   [`mailbox`], and other components send requests through [`executors`].
+//! - [`status_board`] holds the metrics that the threads publish.
+//! - [`replication`] is their shared log, with its `backlog`.
+//! - [`directory`] is the data directory, with its [`snapshot_files`] and [`log_end`].
+//! - [`recover`] restores state from the directory, and [`upgrade`] converts an old one.
 
 mod backlog;
 pub mod clock_monitor;

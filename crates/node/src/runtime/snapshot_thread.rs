@@ -295,7 +295,7 @@ impl Snapshots {
     }
 }
 
-/// Spreads writing over time, so that the log's syncs stay quick.
+/// A limit on the write rate, which keeps the log's sync latency low.
 struct RateLimiter<'a> {
     bytes_per_second: u64,
     stop: &'a StopSignal,

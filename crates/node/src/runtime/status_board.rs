@@ -19,7 +19,7 @@ pub struct StatusBoard {
     pub recovery: Mutex<RecoveryMetrics>,
 }
 
-/// What an executor publishes every tick.
+/// The metrics that an executor publishes every tick.
 #[derive(Clone, Debug, Default)]
 struct ExecutorMetrics {
     counters: Counters,
@@ -32,11 +32,11 @@ pub struct PartitionMetrics {
     pub partition: u16,
     pub leads: bool,
     pub applied_index: u64,
-    /// Refreshed once a second or so: it walks the tables.
+    /// Memory use per table. It is refreshed only about once per second, because that traverses the tables.
     pub memory: Vec<TableMemory>,
     /// First and next offset of each stream, by table.
     pub streams: Vec<(u16, u64, u64)>,
-    /// What expiry did to each table with a TTL.
+    /// The expiry counts of each table with a TTL.
     pub expired: Vec<ExpiryCounts>,
 }
 
@@ -52,7 +52,7 @@ pub struct PartitionRole {
 pub struct LogMetrics {
     pub stats: LogStats,
     pub syncs: u64,
-    /// Time in write and sync.
+    /// The time spent writing and syncing, in microseconds.
     pub sync_us: u64,
 }
 
@@ -62,7 +62,8 @@ pub struct SnapshotMetrics {
     pub failed: u64,
     pub last_bytes: u64,
     pub last_ms: u64,
-    /// Milliseconds since 1970; 0: none since the start.
+    /// The time of the last snapshot in milliseconds since the Unix epoch, or 0 if there was none since
+    /// startup.
     pub last_at_ms: i64,
     pub running: bool,
 }
@@ -71,7 +72,7 @@ pub struct SnapshotMetrics {
 pub struct RecoveryMetrics {
     pub ms: u64,
     pub blocks: u64,
-    /// Snapshots that were damaged and passed over.
+    /// The number of corrupt snapshots that were skipped.
     pub snapshots_refused: u64,
 }
 

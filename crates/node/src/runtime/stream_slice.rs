@@ -6,14 +6,14 @@ use tollgate_engine::{call::PartitionId, high_watermarks::HighWatermarks, partit
 use tollgate_schema::catalog::TableId;
 use tollgate_storage::StreamSlice;
 
-/// Rows that are asked for.
+/// A requested range of stream rows.
 #[derive(Clone, Copy, Debug)]
 pub struct SliceRange {
     pub stream: TableId,
     pub partition: PartitionId,
-    /// The first offset; of rows that are gone, the first that is kept.
+    /// The first offset. If that row has been deleted, reading starts at the oldest retained row.
     pub from: u64,
-    /// About so many, but one row at least.
+    /// The approximate size limit. At least one row is returned.
     pub bytes: usize,
 }
 

@@ -24,7 +24,7 @@ pub fn guarded<T, E: Display>(name: &str, work: impl FnOnce() -> Result<T, E>) -
     done
 }
 
-/// Ends the process when it is dropped, so it is forgotten once the work is done.
+/// A guard that terminates the process when dropped. It must be forgotten when the work completes normally.
 pub(super) struct ExitOnPanic;
 
 impl Drop for ExitOnPanic {

@@ -49,26 +49,26 @@ struct Watched {
     is_canceled: bool,
 }
 
-/// A call that was there at the last look.
+/// A call that was running at the previous check.
 #[derive(Clone, Copy)]
 struct ObservedCall {
     call: RunningCall,
     since: Instant,
-    /// What was done about it last.
+    /// The last action taken.
     measure: Escalation,
 }
 
-/// What is done about a call, one after the other.
+/// The actions taken against a long-running call, in escalating order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Escalation {
     Nothing,
-    /// It has to make way for others and begin again alone.
+    /// Interrupt the call and restart it outside the executor, so that other calls can proceed.
     MakeWay,
-    /// Its caller is named in the log.
+    /// Log a warning that identifies the caller.
     Tell,
-    /// It has reached its limit.
+    /// Abort the call, which has reached its time limit.
     End,
-    /// It goes on all the same.
+    /// Report that the call is still running despite the interrupt.
     GiveUp,
 }
 

@@ -98,10 +98,10 @@ pub enum Change {
     AddLoginAddresses(Vec<(String, IpAddr)>),
 }
 
-/// Why a change is not made.
+/// The reason an account change was rejected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum AccountsError {
-    /// The field, and what is wrong with it.
+    /// The name of the invalid field, and the error message.
     #[error("{1}")]
     Invalid(&'static str, String),
     #[error("{0}")]

@@ -29,7 +29,7 @@ use tollgate_schema::{
     mask::Mask,
 };
 
-/// Why somebody may not do something, and what he would need.
+/// An authorization error that states the reason and the required permission.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct PermissionDenied(String);

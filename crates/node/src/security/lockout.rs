@@ -1,8 +1,8 @@
-//! Who has given wrong passwords, and is locked out for it. Pure; it never knows a password.
+//! Account lockout after failed logins. This module performs no I/O and never sees passwords.
 //!
-//! Wrong passwords count for a name, from wherever they come, so that many addresses are no help in guessing.
-//! But each address from which the user has logged in has a count of its own: a stranger can't lock out the
-//! payment switch by guessing at its name.
+//! Failures are counted per user name across all addresses, so distributed guessing gains nothing. However,
+//! each address from which the user has logged in has a separate counter, so an attacker cannot lock out a
+//! client such as the payment switch by guessing passwords for its name.
 
 use std::{
     collections::{BTreeMap, VecDeque},

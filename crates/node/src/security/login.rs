@@ -28,17 +28,17 @@ const SESSION_LAG_MAX_US: i64 = 2_000_000;
 /// Subject of the audit event for a password login.
 pub(super) const PASSWORD_LOGIN: &str = "password";
 
-/// What shows that a client has a user's password.
+/// Evidence that a client knows a user's password.
 #[derive(Clone, Copy)]
 pub enum PasswordProof {
     Password(PasswordHash),
-    /// An exchange over the keys of [`Security::scram_keys`] has ended so.
+    /// The result of a SCRAM exchange using the keys from [`Security::scram_keys`].
     Scram {
         is_right: bool,
     },
 }
 
-/// Why somebody does not come in, as far as he is told.
+/// The reason a login failed, as disclosed to the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
     #[error("the user or the password is wrong")]

@@ -1,12 +1,17 @@
-//! Who may come in, what he may do, and what is recorded of it (docs/SECURITY.md). Users, roles and sessions
-//! are rows; each node has a copy of them in memory, so that no check waits for a partition or a leader.
+//! Authentication, authorization and auditing (docs/SECURITY.md). Users, roles and sessions are stored as
+//! rows. Each node caches them in memory, so no check waits for a partition or the leader.
 //!
-//! In reading order: [`verifier`], what is kept of a password; `accounts`, users, roles and sessions as a
-//! value; `attempts`, lockouts; `login`, how somebody becomes a `caller`; [`sasl`], the exchanges that prove
-//! a password; `oidc` and `token`, single sign-on; `audit` and `backlog`, how events become rows. What a role
-//! allows is `tollgate_procedures::rights`.
+//! In reading order:
+//! - [`verifier`]: stored password verifiers.
+//! - [`accounts`]: users, roles and sessions as plain data.
+//! - `lockout`: lockout after failed logins.
+//! - `login` authenticates a client as a `caller`.
+//! - [`sasl`]: password authentication exchanges.
+//! - [`oidc`] and [`token`]: single sign-on.
+//! - [`audit`] and `backlog` store audit events as rows.
 //!
-//! Runs on: net threads. It never knows: a client's protocol.
+//! Role privileges are defined in `tollgate_registry::privileges`. This module runs on the network threads
+//! and is independent of client protocols.
 
 pub mod accounts;
 pub mod audit;

@@ -73,7 +73,7 @@ struct Discovery {
     keys: KeySet,
 }
 
-/// Whom the provider names.
+/// A user identified by the OIDC provider.
 pub struct OidcUser {
     pub name: String,
     pub groups: Vec<String>,

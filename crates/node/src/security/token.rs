@@ -44,12 +44,12 @@ struct Header {
     crit: Option<Json>,
 }
 
-/// What a token has to say.
+/// The values that a token's claims are validated against.
 #[derive(Clone, Copy)]
 pub struct ExpectedClaims<'a> {
     pub issuer: &'a str,
     pub audience: &'a str,
-    /// Seconds since 1970.
+    /// The current time, in seconds since the Unix epoch.
     pub now_s: f64,
 }
 

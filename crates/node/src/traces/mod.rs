@@ -1,10 +1,11 @@
-//! Spans of sampled calls, for a collector of OpenTelemetry ("Traces" in docs/OPERATIONS.md). A front end
-//! asks whether a call is sampled, and hands its span over when the call is answered. That never waits: a
-//! span for which the queue has no room is dropped and counted.
+//! Exports spans of sampled calls to an OpenTelemetry collector ("Traces" in docs/OPERATIONS.md). A front end
+//! checks whether a call is sampled and submits its span when the call completes. Submitting never blocks: if
+//! the queue is full, the span is dropped and counted.
 //!
-//! [`span`]: `traceparent`, and spans as OTLP's JSON. It never knows: a call's parameters or results.
+//! `span` implements `traceparent` and the OTLP JSON encoding. Spans never contain call parameters or
+//! results.
 //!
-//! Runs on: any thread; a thread of its own sends.
+//! Any thread can submit spans. A dedicated thread sends them.
 
 mod span;
 

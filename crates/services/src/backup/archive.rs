@@ -36,19 +36,19 @@ pub struct Archive<'a> {
     pub damaged: BTreeMap<String, String>,
 }
 
-/// What a new backup need not copy.
+/// The archived files that a new backup does not need to copy.
 pub struct ExistingFiles {
-    /// Each whole up to its length.
+    /// Files that are intact up to their recorded length.
     pub files: Vec<StoredFile>,
-    /// Pieces of the newest backup that are missing or damaged, by name: what is wrong with each.
+    /// The error for each missing or corrupt piece of the newest backup, by name.
     pub damaged: BTreeMap<String, String>,
 }
 
-/// What a state is restored from.
+/// The files needed for a restore.
 pub struct RestoreSource<'a> {
-    /// The backup that reaches the moment.
+    /// The backup that covers the target time.
     pub backup: &'a Manifest,
-    /// Of the log, without a gap.
+    /// Contiguous log segments.
     pub segments: Vec<&'a StoredFile>,
     pub snapshots: Vec<&'a StoredFile>,
 }

@@ -1,19 +1,17 @@
-//! Backups: the files of a running node's directory, consistent over all partitions, and a directory made of
-//! them again (docs/BACKUP.md, "Backup" in docs/FORMAT.md).
+//! Online backup and point-in-time recovery of a data directory, consistent across all partitions
+//! (docs/BACKUP.md, and "Backup" in docs/FORMAT.md).
 //!
-//! A consistent state is a snapshot of each partition, wherever each stands, and the log from the oldest of
-//! them to one end: recovery makes one moment of that. Neither changes once it is written, so a backup is a
-//! list of files, and the next one copies what is new.
+//! A backup consists of a snapshot of each partition, each at its own log position, and the log from the
+//! oldest snapshot to a common end. Recovery brings all partitions to that point. Snapshots and log records
+//! are immutable, so a backup is a list of files, and the next backup copies only new data.
 //!
 //! In reading order:
-//! - [`protocol`]: what the command and its node say to each other; [`source`]: the node's side;
-//! - [`target`]: where backups are kept, a directory or, by `s3`, a bucket; [`manifest`]: one backup, as a
-//!   list of files; [`archive`]: all of them;
-//! - [`save`]: a new one, by the command; [`continuous`]: one every few seconds, by the node itself;
-//! - [`timeline`]: which moments a log can go back to; [`restore`]: a data directory from a backup;
-//!   [`offline`]: that directory as recovery sees it.
-//!
-//! It never knows: the terminal, what is in a row.
+//! - [`protocol`]: the messages between the backup command and the node. [`source`] is the node's side.
+//! - [`target`]: backup storage, either a directory or an [`s3`] bucket.
+//! - [`manifest`]: the file list of one backup. [`archive`]: all backups in a target.
+//! - [`save`] takes a backup for the command. With [`continuous`], the node takes one every few seconds.
+//! - `timeline`: the points in time to which a log can be restored.
+//! - [`restore`] builds a data directory from a backup, and [`offline`] verifies it by running recovery.
 
 pub mod archive;
 pub mod continuous;
@@ -44,7 +42,8 @@ impl Progress for () {
     fn add(&mut self, _bytes: u64) {}
 }
 
-/// A moment as people write it and `restore --until` reads it: microseconds since 1970, in UTC.
+/// A timestamp in microseconds since the Unix epoch, displayed in UTC in the format that `restore --until`
+/// accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PointInTime(pub i64);
 

@@ -1,5 +1,4 @@
-//! A data directory as recovery sees it, without a server: whether it is whole,
-//! and how many rows there are.
+//! Recovers a data directory without a server, to verify its integrity and count its rows.
 
 use anyhow::Result;
 use std::{collections::BTreeMap, path::Path, sync::Arc};

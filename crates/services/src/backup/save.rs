@@ -25,18 +25,18 @@ const OFFER_BYTES_MAX: usize = 64 << 20;
 /// So many fit in a request's body; what else there is, is copied again.
 const REQUEST_FILES_MAX: usize = 16_000;
 
-/// What became of it.
+/// The result of taking a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSummary {
-    /// Everything that was answered by then is in it.
+    /// The backup contains every transaction acknowledged up to this time.
     pub taken_us: i64,
     pub bytes: u64,
-    /// Copied now.
+    /// The number of bytes copied by this run.
     pub new_bytes: u64,
-    /// Backups that there are now, and when the oldest was taken.
+    /// The number of backups that now exist. `oldest_us` is the time of the oldest.
     pub backups: usize,
     pub oldest_us: i64,
-    /// What was missing or damaged in the backup before, and what became of it.
+    /// The missing or corrupt parts of the previous backup, and how each was handled.
     pub damaged: Vec<String>,
 }
 
@@ -124,14 +124,14 @@ fn check(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target) -> Resul
     newest.map_or(Ok(()), |newest| newest.ensure_same_data(offer, target))
 }
 
-/// Copying, file after file.
+/// The state for copying files sequentially to the target.
 struct FileCopier<'a> {
     target: &'a dyn Target,
     held: &'a [StoredFile],
-    /// The files of the backup before.
+    /// The files of the previous backup.
     known: &'a [StoredFile],
     answer: &'a mut dyn Read,
-    /// Came already, and belongs to the next piece.
+    /// Bytes already received that belong to the next piece.
     ahead: Vec<u8>,
     progress: &'a mut dyn Progress,
 }

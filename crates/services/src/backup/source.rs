@@ -38,7 +38,7 @@ pub struct Source {
     _log: LogFiles,
 }
 
-/// What the backup has, by name.
+/// The files already in the backup, by name.
 type ExistingFiles<'a> = BTreeMap<&'a str, &'a FileState>;
 
 struct SnapshotFile {
@@ -181,7 +181,7 @@ fn offer(
     Ok(OfferedFile { file: FileState { mark: mark(bytes)?, name, bytes }, from })
 }
 
-/// Spreads reading over time, so that the log's syncs stay quick.
+/// A limit on the read rate, which keeps the log's sync latency low.
 pub(super) struct RateLimiter {
     bytes_per_second: u64,
     started: Instant,

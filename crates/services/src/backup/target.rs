@@ -13,7 +13,7 @@ use std::{
 use tollgate_cluster::disk::{DirectoryLock, RealDisk};
 use tollgate_config::{BackupDestination, S3Config};
 
-/// The store's definite answer that a file does not exist. Any other error says nothing about the file.
+/// The store's confirmation that a file does not exist. Other errors imply nothing about the file.
 #[derive(Debug, thiserror::Error)]
 #[error("it is missing")]
 pub struct NotFound;

@@ -15,7 +15,7 @@ use tollgate_cluster::{
 };
 use tollgate_engine::{block, round};
 
-/// Why there is no state of a moment.
+/// The reason a point in time cannot be restored.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub(crate) enum TimelineError {
     #[error("the log and the snapshots go back to {}", PointInTime(*.earliest_us))]
@@ -48,20 +48,20 @@ pub(crate) struct Timeline {
     refusal: Option<TimelineError>,
 }
 
-/// What there is of one partition.
+/// The snapshots and log range available for one partition.
 #[derive(Default)]
 struct PartitionTimeline {
-    /// Usable ones, oldest first.
+    /// The usable snapshots, oldest first.
     snapshots: Vec<SnapshotHeader>,
-    /// Where the log says first that it begins, and last.
+    /// The first start position recorded in the log. `start_index` is the latest one.
     origin: Option<LogStart>,
     start_index: u64,
-    /// The first entry that is there.
+    /// The index of the first available entry.
     first_index: Option<u64>,
     /// The last entry before the end.
     last_index: u64,
     vote: GroupAppend,
-    /// The earliest moment it can go back to.
+    /// The earliest restorable time.
     from_us: Option<i64>,
 }
 

@@ -1,5 +1,5 @@
-//! What the target remembers of an export that writes exactly once: a topic with one record for each
-//! transactional id, of which the last counts.
+//! Checkpoints of an exactly-once export. They are stored in a topic of the target cluster, keyed by
+//! transactional ID. The latest record for each ID applies.
 
 use super::{
     error::ExportError,

@@ -1,4 +1,4 @@
-//! Why an export does not go on for now, or for ever.
+//! Errors that stop an export temporarily or permanently.
 
 use super::{calls::CallError, retry::ResumeError};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};

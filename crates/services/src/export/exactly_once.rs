@@ -43,11 +43,11 @@ pub(super) struct ExactlyOnce {
     id: String,
 }
 
-/// Why a transaction was not committed.
+/// The reason a transaction was not committed.
 enum AbortReason {
-    /// It was aborted; the producer goes on.
+    /// The transaction was aborted, and the producer remains usable.
     Aborted(ExportError),
-    /// The producer is of no more use.
+    /// The producer is no longer usable.
     Lost(ExportError),
 }
 

@@ -1,14 +1,16 @@
-//! Export: committed rows of streams leave for an external Kafka cluster, from the node that leads.
-//! How far each has come is a row beside the stream's own, so that expiry leaves what has not
-//! left.
+//! Exports committed stream rows from the leader to an external Kafka cluster. Each export's position is
+//! stored as a row alongside the stream, so that expiry retains unexported rows.
 //!
-//! In reading order: `progress` and `verdict`, what is sent again and when it is given up, without IO;
-//! `calls` and `partition_export`, a partition's rows on their way, with `dead_letters` for those that are
-//! refused; `target` and `topics`, the other cluster; `at_least_once` and `exactly_once` (with `memory`), the
-//! two promises, and `trouble`, what ends them for a while; [`stats`], what operators see.
-//! `lake` is the other kind of export, to Parquet files.
+//! In reading order:
+//! - `progress` and `retry` decide what to resend and when to give up. They perform no I/O.
+//! - `calls` and `partition_export` export one partition's rows. `dead_letters` handles rejected rows.
+//! - `target` and `topics` access the external cluster.
+//! - `at_least_once` and `exactly_once` (with `checkpoint`) implement the two delivery guarantees.
+//! - `error`: the failures that interrupt an export. [`stats`]: the status shown to operators.
+//! - `lake` exports to Parquet files instead of Kafka.
 //!
-//! Runs on: threads of its own, beside those of librdkafka. It never knows: rows' meaning, the log.
+//! Exports run on dedicated threads, in addition to those of librdkafka. They do not read the write-ahead
+//! log.
 
 mod at_least_once;
 mod calls;

@@ -1,18 +1,18 @@
-//! What an error of the target means, and how long to wait after it. Never knows: clocks, who asks.
+//! Classifies errors from the target and computes the retry backoff. This module reads no clock.
 
 use super::progress::Failure;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
-/// What to do after an error.
+/// The action to take after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RetryAction {
-    /// The same call again.
+    /// Retry the same call.
     Retry,
-    /// The transaction is aborted and its rows are sent again.
+    /// Abort the transaction and resend its rows.
     Abort,
-    /// The producer is made anew.
+    /// Recreate the producer.
     Recreate,
-    /// Another has taken over: nothing more is sent.
+    /// Stop sending, because another exporter has taken over.
     Fenced,
 }
 
@@ -74,7 +74,7 @@ impl Backoff {
     }
 }
 
-/// Where to begin in a target that remembers, exactly once.
+/// The reason an exactly-once export cannot resume from the target's checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ResumeError {
     #[error(

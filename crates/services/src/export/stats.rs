@@ -1,5 +1,5 @@
-//! What operators see of the exports: how far each partition of a stream has come, and what is wrong. Written
-//! by the threads that export, read by whoever asks.
+//! Export status for operators: the progress and errors of each stream partition. Export threads write it,
+//! and any thread can read it.
 
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -12,15 +12,15 @@ use tollgate_engine::{call::PartitionId, high_watermarks::HighWatermarks};
 use tollgate_schema::catalog::{Catalog, TableId};
 use tollgate_sys::clock;
 
-/// All exports of this node, once they begin.
+/// The statistics of all exports that have started on this node.
 #[derive(Debug, Default)]
 pub struct ExportStats(Mutex<Vec<Arc<PartitionExportStats>>>);
 
-/// One partition of a stream on its way, or a table whose pictures are taken, as its partition 0.
+/// The export statistics of one stream partition. A full table export is reported as partition 0.
 #[derive(Debug)]
 pub(crate) struct PartitionExportStats {
     pub export: String,
-    /// `None`: it is a table.
+    /// `None` for a table export.
     pub mode: Option<ExportMode>,
     pub stream: TableId,
     pub stream_name: String,

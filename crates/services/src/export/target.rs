@@ -21,14 +21,14 @@ pub(super) const TRANSACTION_MAX: Duration = Duration::from_secs(30);
 /// Where exports that write exactly once note how far they are.
 pub(super) const PROGRESS_TOPIC: &str = "__tollgate_export_progress";
 
-/// What the library's threads tell: what became of the rows, and errors of the connection.
+/// The delivery reports and connection errors received from librdkafka's threads.
 #[derive(Default)]
 pub(super) struct DeliveryContext {
     reports: Mutex<Vec<DeliveryReport>>,
     trouble: Mutex<Option<String>>,
 }
 
-/// What became of a row: what it was sent as, and why it did not arrive.
+/// The delivery result of a row: the tag it was sent with, and the error, if any.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DeliveryReport {
     pub(super) tag: usize,
@@ -152,11 +152,11 @@ pub(super) fn producer(config: &ClientConfig) -> Result<Producer, ExportError> {
     made.map_err(ExportError::while_("making a producer"))
 }
 
-/// A topic that has to be there.
+/// A topic that must exist.
 pub(super) struct TopicSpec<'a> {
     pub(super) name: &'a str,
     pub(super) partitions: i32,
-    /// Only the last record of each key is kept.
+    /// Whether only the last record of each key is retained.
     pub(super) is_compacted: bool,
 }
 

@@ -1,5 +1,5 @@
-//! What the leader does for rules although nobody asks: it fires timers, runs schedules and watches guards.
-//! What is still to be done is rows, so a successor goes on where this one was killed.
+//! The leader's background tasks for rules: firing timers, running schedules and monitoring guards. Pending
+//! work is stored as rows, so a new leader resumes where a failed one stopped.
 
 use super::{RulesService, deployment, jobs::Job};
 use rustc_hash::FxHashMap;

@@ -32,14 +32,14 @@ const NEWER_FILES: &str = "another node was started with newer schemas or packs 
      changes nothing, or that node gets other files again, its version of the pack comes into force when it takes \
      over: `tollgate cluster transfer` to it to have that settled";
 
-/// Who changes a pack, and on what condition.
+/// The author and preconditions of a pack deployment.
 #[derive(Default)]
 pub struct DeployRequest {
-    /// `None`: the server itself.
+    /// `None` if the server initiated the deployment.
     pub caller: Option<Caller>,
     pub author: Option<String>,
     pub note: Option<String>,
-    /// The ruleset that the pack must have until then.
+    /// The ruleset that must be active for the deployment to proceed.
     pub only_over: Option<String>,
     pub terms: DeploymentTerms,
     /// Enables conflict detection.

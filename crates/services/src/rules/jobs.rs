@@ -35,7 +35,7 @@ const TELL_EVERY: Duration = Duration::from_millis(250);
 /// Entities or rows of one transaction. All partitions wait for it.
 const STEP: usize = 128;
 
-/// What a job tells.
+/// A progress update or the final result of a job.
 pub enum JobEvent {
     Progress { what: &'static str, done: u64, of: Option<u64> },
     End(Result<Json>),

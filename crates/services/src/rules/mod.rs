@@ -1,6 +1,6 @@
-//! What a server does for rules beside deciding: [`deployment`] changes them, [`background`] runs their timers,
-//! schedules and guards, and [`jobs`] reads their whole past. What any of it means is in
-//! `tollgate_procedures::rules`. Never knows: a protocol's bytes.
+//! Rule management services. [`deployment`] changes rules, [`background`] runs their timers, schedules and
+//! guards, and [`jobs`] analyzes their full history. The rule logic itself is in [`tollgate_rules`]. This
+//! module is independent of wire protocols.
 
 pub mod background;
 pub mod conflict;

@@ -1,8 +1,7 @@
-//! The schemas of messages in Avro: by number for whoever reads them, registered for whoever writes them.
-//! They are in a registry that this node keeps, or in another one. Both answer the same requests, so whoever
-//! asks for schemas need not know which it is. Never knows topics, or what a schema says.
+//! The Avro schema registry. Readers look up schemas by ID, and writers register them.
 //!
-//! [`config`], which registry; `kept`, this node's; `external`, another one.
+//! The configuration selects this node's built-in registry (`local`) or an `external` one. Both serve the
+//! same requests, so callers do not need to distinguish them.
 
 pub mod core;
 mod external;
@@ -33,7 +32,7 @@ pub struct Request {
     pub body: Vec<u8>,
 }
 
-/// A status of HTTP, and JSON.
+/// An HTTP status code and a JSON body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegistryResponse {
     pub status: u16,

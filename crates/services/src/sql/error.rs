@@ -9,13 +9,13 @@ use tollgate_node::{
 use tollgate_schema::codec::status::Status;
 use tollgate_sql::{ErrorKind, SqlError};
 
-/// A statement has failed. It has changed nothing, unless a call says that its outcome is unknown.
+/// The failure of a statement. The statement had no effect, unless a call error reports an unknown outcome.
 #[derive(Debug)]
 pub struct StatementError {
     pub reason: Reason,
-    /// How many statements before it are done.
+    /// The number of preceding statements that completed.
     pub done: usize,
-    /// Whether one of those has written: then the text must not be sent again as a whole.
+    /// Whether any of those statements wrote data, in which case the request must not be retried as a whole.
     pub has_written: bool,
 }
 

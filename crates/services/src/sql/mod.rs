@@ -1,10 +1,9 @@
-//! SQL as every front end asks for it: a text is planned, checked against what its caller may do, and run
-//! where that disturbs calls least. The language itself is [`tollgate_sql`]. It never knows a protocol's
-//! bytes.
+//! SQL execution for all front ends, independent of wire protocols. A request is planned, authorized, and run
+//! where it interferes least with procedure calls. The language is implemented in [`tollgate_sql`].
 //!
-//! Queries that stand next to each other in a text see one moment (`read`); changes that stand next to each
-//! other are one transaction (`write`). Between such groups others may come: when a later group fails, the
-//! refusal says how many statements are done.
+//! Consecutive queries in a request see the same snapshot (`read`), and consecutive writes form one
+//! transaction (`write`). Other transactions may run between these groups. If a later group fails, the error
+//! reports how many statements completed.
 
 mod access;
 mod error;
@@ -120,10 +119,10 @@ impl Request {
     }
 }
 
-/// What one statement answers; a text of DDL has one answer.
+/// The result of one statement. A DDL script has a single result.
 #[derive(Debug)]
 pub enum StatementResult {
-    /// `age`: how old the rows were that the query saw, when it began.
+    /// A query result. `age` is the staleness of the data when the query started.
     Rows {
         rows: ResultSet,
         age: Duration,

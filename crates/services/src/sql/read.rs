@@ -131,7 +131,7 @@ fn walk(
     Ok(answers(beside_calls(|| answer(Partitions::Frozen(&views)))??, age))
 }
 
-/// Freezes one partition after the other for a query.
+/// A snapshot source that gives a query one partition at a time.
 struct SequentialSnapshots<'a> {
     job: &'a Job,
     query: &'a Query,

@@ -21,10 +21,11 @@ pub struct Connections {
     last_id: AtomicI64,
 }
 
-/// What one connection counts. Its reader and its writer add; every figure only says what was a moment ago.
+/// The counters of one connection. Its reader and writer update them concurrently, so values may be slightly
+/// stale.
 #[derive(Debug)]
 pub struct ConnectionMetrics {
-    /// From 1; no two connections of one process have the same.
+    /// An ID that is unique within the process, starting at 1.
     pub id: i64,
     pub peer: SocketAddr,
     /// The address the peer connected to.
@@ -32,11 +33,11 @@ pub struct ConnectionMetrics {
     pub bytes_read: AtomicU64,
     pub calls_read: AtomicU64,
     pub bytes_written: AtomicU64,
-    /// Replies given to the writer.
+    /// Replies queued for the writer.
     pub replies_made: AtomicU64,
-    /// Replies that the peer's socket took.
+    /// Replies written to the socket.
     pub replies_written: AtomicU64,
-    /// Its calls of procedures.
+    /// The statistics of its procedure calls.
     pub initiated: CallStats,
 }
 

@@ -1,5 +1,5 @@
-//! The packs of earlier rulesets, from what the data keeps of them. What they expose is remembered, so that a
-//! page which is read every second does not compile them each time. It never knows what is asked of them.
+//! Loads the packs of earlier rulesets from the database. Their exposures are cached, so that a page polled
+//! every second does not recompile them each time.
 
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -27,7 +27,7 @@ pub async fn compile<T: Send + 'static>(
 /// Those of a pack's policies.
 type Exposures = Vec<Arc<Exposure>>;
 
-/// By pack and ruleset.
+/// Cached exposures, keyed by pack and ruleset.
 #[derive(Default)]
 pub struct HistoricalExposures(Mutex<FxHashMap<(String, Ruleset), Exposures>>);
 

@@ -1,5 +1,5 @@
-//! Frozen views of all partitions that queries share for a moment, so that ten of them cost one freeze; and
-//! whose turn it is among those that freeze one partition at a time. It never knows what is asked of them.
+//! A short-lived cache of read snapshots of all partitions, which lets queries share the cost of taking them.
+//! It also serializes queries that snapshot one partition at a time.
 
 use parking_lot::Mutex;
 use std::{
@@ -14,19 +14,18 @@ use tollgate_engine::partition::PositionedSnapshot;
 use tollgate_schema::catalog::Catalog;
 use tollgate_sys::clock;
 
-/// Views of partitions, in the order of their numbers.
+/// Read snapshots, ordered by partition number.
 pub(crate) type Snapshots = Arc<Vec<PositionedSnapshot>>;
 
 const AGE_MAX: Duration = Duration::from_millis(limits::VIEW_AGE_MAX_MS);
 
 #[derive(Default)]
 pub struct SnapshotCache {
-    /// It is locked while views are made, so that those who come meanwhile get the same.
+    /// Locked while snapshots are being taken, so that concurrent queries receive the same ones.
     newest: Mutex<Option<Entry>>,
-    /// How often [`SnapshotCache::forget`] was called.
+    /// The number of calls to [`SnapshotCache::forget`].
     generation: AtomicU64,
-    /// A query that freezes one partition at a time holds it meanwhile: see
-    /// [`limits::QUERY_TURN_WAIT_MAX_MS`].
+    /// Held by a query that snapshots one partition at a time. See [`limits::QUERY_TURN_WAIT_MAX_MS`].
     pub turn: Mutex<()>,
 }
 

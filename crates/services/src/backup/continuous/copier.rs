@@ -31,7 +31,7 @@ pub(super) trait Files: Sync {
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> std::io::Result<()>;
 }
 
-/// Is told how many bytes were just written, and says whether to go on.
+/// A callback that receives the number of bytes just written and returns whether to continue.
 pub(super) type ProgressCallback<'a> = &'a mut dyn FnMut(u64) -> bool;
 
 /// A backup that was made.

@@ -1,4 +1,4 @@
-//! What an object store says in XML: a page of a listing, and why it refuses. Pure.
+//! Parses the XML responses of an object store: listing pages and errors. This module performs no I/O.
 
 use anyhow::{Context, Result, ensure};
 use roxmltree::{Document, Node};

@@ -1,6 +1,6 @@
-//! The thread that writes the tables of an export: once in each period all of them as they are at one moment,
-//! each as one file, so that a picture is there whole or not at all. Partition 0 keeps which period's was the
-//! last. Never knows: what has changed since.
+//! The thread for full table exports. Once per period, it writes all tables of an export as of the same point
+//! in time. Each table is a single file, so it appears atomically. Partition 0 stores the last exported
+//! period. Changes between exports are not tracked.
 
 use super::{
     layout::{self, TIME_COLUMN},
@@ -28,9 +28,9 @@ pub(crate) struct TableExport {
     pub(crate) tables: Vec<Arc<PartitionExportStats>>,
 }
 
-/// All partitions at one moment.
+/// A consistent snapshot of all partitions.
 struct DatabaseSnapshot {
-    /// Whatever was acknowledged before it is in the views.
+    /// The snapshot contains every transaction acknowledged before this time.
     time_us: i64,
     views: Vec<PositionedSnapshot>,
 }

@@ -1,21 +1,21 @@
-//! What comes back: a status, JSON, and what is to change. The errors' numbers and texts are Confluent's, for
-//! clients look at the numbers and people at the texts.
+//! Registry responses: a status, a JSON body and an optional state change. Error codes and messages match
+//! Confluent's, because clients rely on the codes and users on the messages.
 
 use super::change::Change;
 use serde_json::{Value as Json, json};
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Response {
-    /// Of HTTP.
+    /// The HTTP status code.
     pub status: u16,
-    /// JSON.
+    /// The JSON body.
     pub body: String,
-    /// To be kept and applied before the answer is given.
+    /// A change to persist and apply before the response is sent.
     pub change: Option<Change>,
 }
 
-/// Why a request is refused.
+/// The reason a request was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Rejection {
     #[error("HTTP 404 Not Found")]

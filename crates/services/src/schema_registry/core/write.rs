@@ -19,7 +19,8 @@ const VERSIONS_MAX: usize = 1_000;
 /// Reasons that an answer gives.
 const REASONS_MAX: usize = 20;
 
-/// What comes with a schema. Members of other names are passed over, for newer clients have more.
+/// A request body that contains a schema. Unknown members are ignored, because newer clients send more of
+/// them.
 #[derive(Deserialize)]
 struct SchemaBody {
     schema: Option<String>,
