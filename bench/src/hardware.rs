@@ -1,4 +1,4 @@
-//! `bench limits`: what the disk and the loopback device allow, whatever runs on them.
+//! `bench limits`: measures the raw performance of the disk and the loopback device.
 
 use std::fs::File;
 use std::io::{Read, Write};

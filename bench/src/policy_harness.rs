@@ -1,5 +1,4 @@
-//! A policy in an engine of its own, whose decisions are timed in process beside those of others. Never
-//! knows which policies are compared, or why.
+//! Runs a policy in a dedicated in-process engine, to compare its decision time with that of other policies.
 
 use crate::clock;
 use anyhow::Context as _;

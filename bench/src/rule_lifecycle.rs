@@ -1,5 +1,5 @@
-//! `bench noon`: what analysts do to a node that has a long past, how long that takes, and what live payments
-//! feel of it.
+//! `bench noon`: times analysts' operations on a node with a large history, and measures their effect on live
+//! payments.
 
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;

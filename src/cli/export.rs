@@ -32,7 +32,7 @@ struct Status {
     json: bool,
 }
 
-/// What the server answers.
+/// The server's export status response.
 #[derive(Debug, Deserialize)]
 struct Response {
     exports: Vec<PartitionExport>,

@@ -59,7 +59,7 @@ const ROWS_AT_ONCE: usize = 1_000;
 /// How often a stream that is followed is asked for new rows.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
-/// What the server says of its streams.
+/// The server's list of streams.
 #[derive(Debug, Deserialize)]
 struct StreamList {
     streams: Vec<StreamInfo>,

@@ -1,4 +1,4 @@
-//! Moments and lengths of time as people type them.
+//! Parses timestamps and durations given on the command line.
 
 use std::time::Duration;
 use tollgate_schema::value::timestamp::ParsedTimestamp;

@@ -43,9 +43,11 @@ pub(super) struct LeaderTasks {
     export_source: SourceNode,
     pub(super) kafka: Arc<KafkaPort>,
     exports: Mutex<Option<Exports>>,
-    /// The files' configuration could not be stored in this tenure, and another would do no better.
+    /// Whether storing the configuration from the files failed in this leader epoch. A new epoch would not
+    /// help.
     is_config_refused: AtomicBool,
-    /// Another node had newer schemas or packs when this tenure began, so this one's were not brought in.
+    /// Whether this node's schemas and packs were not applied, because another node had newer ones when this
+    /// leader epoch began.
     had_older_files: AtomicBool,
 }
 

@@ -1,4 +1,4 @@
-//! Three nodes on this machine, and what can be done to them from outside.
+//! A three-node cluster on the local machine, with external fault injection.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,7 +18,7 @@ use tollgate_testkit::cables::{self, Cables};
 
 pub(super) struct LocalCluster {
     pub(super) nodes: Vec<Tollgate>,
-    /// By node; see slow_disk.c.
+    /// The control file for each node's injected sync delay; see slow_disk.c.
     sync_delays: Vec<File>,
     _directory: TempDir,
 }

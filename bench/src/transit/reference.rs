@@ -1,6 +1,6 @@
-//! A naive second implementation of ValidateEntry's rules, plain maps and full scans. Each contender's
-//! answers are compared with it before anything is timed: a contender that does less work would otherwise
-//! look fast.
+//! A naive reference implementation of ValidateEntry's rules, using plain maps and full scans. Each
+//! benchmarked system's results are checked against it before timing starts, because a system that skips work
+//! would otherwise look fast.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ struct KnownCard {
     entries: Vec<(i64, i32)>,
 }
 
-/// Judges taps one after the other, keeping every card's whole history.
+/// A model that evaluates taps sequentially and retains every card's full history.
 pub(crate) struct ReferenceModel {
     population: Population,
     known: BTreeMap<i32, KnownCard>,

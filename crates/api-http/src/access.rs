@@ -22,17 +22,17 @@ use tollgate_schema::mask;
 
 pub(crate) const SESSION_COOKIE: &str = "tollgate_session";
 
-/// What a request takes.
+/// The authentication and authorization that a request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requirement {
-    /// Nobody is asked who he is.
+    /// No authentication is attempted.
     Nothing,
-    /// Whoever can't say is let through as nobody.
+    /// A client that cannot authenticate proceeds anonymously.
     Nobody,
-    /// Its handler asks for more, if anything.
+    /// Any authenticated user. The handler may check further permissions.
     Login,
     Read(Permission),
-    /// It is recorded in the audit trail.
+    /// Requires the permission, and is recorded in the audit trail.
     Change(Permission),
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn ok(answer: &serde_json::Value) -> Result<Response, ApiError> {
     json_response(StatusCode::OK, to_json(answer)?)
 }
 
-/// Who does something, by his own word. Only a node without users takes it.
+/// The self-declared author of an action. Only a node without users accepts it.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Author(pub(crate) String);
@@ -83,7 +83,7 @@ pub(crate) fn author_of(caller: &Caller, claim: Option<Author>) -> Option<String
     caller.author(claim.map(|person| person.0))
 }
 
-/// `7d`, in microseconds.
+/// A duration such as `7d`, in microseconds.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct DurationArg(pub(crate) i64);
@@ -96,7 +96,7 @@ impl TryFrom<String> for DurationArg {
     }
 }
 
-/// In microseconds since 1970.
+/// A timestamp, in microseconds since the Unix epoch.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct TimestampArg(pub(crate) i64);

@@ -39,15 +39,15 @@ use tollgate_sys::clock;
 #[serde(deny_unknown_fields)]
 pub(crate) struct DecisionFilter {
     limit: Option<usize>,
-    /// The cursor of an answer before: only what came since.
+    /// A cursor from an earlier response. Only newer decisions are returned.
     after: Option<i64>,
     action: Option<String>,
-    /// What the action means: `accept`, `review`, `reject` or `block`; several with commas between them.
+    /// A comma-separated list of outcomes: `accept`, `review`, `reject` or `block`.
     outcome: Option<String>,
     policy: Option<String>,
-    /// One that has hit.
+    /// A rule that must have hit.
     rule: Option<String>,
-    /// Whom a decision is about, whatever kind of entity it is.
+    /// The key of an entity, of any kind, that the decision concerns.
     about: Option<String>,
 }
 

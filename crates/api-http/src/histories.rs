@@ -34,7 +34,7 @@ use tollgate_sys::clock;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct HistoryFilter {
-    /// What policies call the entity: `card`.
+    /// The entity's name in policies, such as `card`.
     kind: Option<String>,
     policy: Option<String>,
     outcome: Option<String>,

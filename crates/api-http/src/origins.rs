@@ -1,16 +1,14 @@
-//! Which web pages may use this port. A browser sends requests for any page that it shows, to any address it
-//! can reach: this machine, the network behind its firewall. So a page is let in only if it came from this
-//! node; programs are no pages, and are let in.
+//! Cross-origin request protection. Any web page can make a browser send requests to any address it can
+//! reach, including the local machine and networks behind its firewall. Requests from a page are therefore
+//! accepted only if this node served the page. Non-browser clients are accepted.
 //!
-//! - `Host` has to be this node's: else a page's own name may have been made to lead here (DNS rebinding),
-//!   and the browser takes this node for the page's.
-//! - `Sec-Fetch-Site` or `Origin` says whose page asks. Browsers send one of them with whatever a page can
-//!   change something by; programs send neither.
-//! - A body has to be JSON by its type: a form of an old browser, which sends neither, can't say so. Only
-//!   VoltDB's interface takes forms, as its clients send them. What comes with a GET changes nothing
-//!   anywhere. Policies also take the types of the banks' messages.
-//!
-//! It never knows: what a request asks for.
+//! - `Host` must name this node. Otherwise the page's own domain may have been pointed here (DNS rebinding),
+//!   and the browser would treat this node as the page's origin.
+//! - `Sec-Fetch-Site` or `Origin` identifies the requesting page. Browsers send one of them with every
+//!   request that can change state; other clients send neither.
+//! - A body must have a JSON content type. Forms in old browsers send neither header, but cannot set that
+//!   type. Only the VoltDB API accepts forms, because its clients send them. GET requests never change state.
+//!   Policies also accept the content types of bank messages.
 
 use crate::{error::ApiError, schemas, volt_json};
 use axum::{
@@ -28,9 +26,9 @@ const SEC_FETCH_SITE: &str = "sec-fetch-site";
 const SEC_FETCH_DEST: &str = "sec-fetch-dest";
 static CORP: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 
-/// What the configuration says of them.
+/// The configuration of the origin checks.
 pub(crate) struct OriginPolicy {
-    /// Of this node, in lower case.
+    /// The host names of this node, in lowercase.
     names: Vec<String>,
     jsonp: bool,
 }

@@ -20,7 +20,7 @@ struct Body<'a> {
     parameters: Option<&'a RawValue>,
 }
 
-/// Parameters as they were given, their values still text.
+/// Request parameters whose values are still unparsed JSON.
 #[derive(Debug)]
 pub(crate) enum RawParameters<'a> {
     InOrder(Vec<&'a RawValue>),

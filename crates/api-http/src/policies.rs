@@ -39,13 +39,13 @@ pub(crate) const PAST_DEADLINE: &str = "Not judged within the deadline";
 
 static DEADLINE_MS: HeaderName = HeaderName::from_static("deadline-ms");
 
-/// What a policy answers.
+/// The response of a policy's HTTP endpoint.
 pub(crate) struct PolicyResponse {
     pub(crate) status: StatusCode,
-    /// `None`: there is no body.
+    /// `None` if there is no body.
     pub(crate) media_type: Option<&'static str>,
     pub(crate) body: Vec<u8>,
-    /// It was kept for the request's `Idempotency-Key`.
+    /// Whether this is the stored response for the request's `Idempotency-Key`.
     pub(crate) is_replayed: bool,
 }
 

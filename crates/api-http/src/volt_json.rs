@@ -267,7 +267,7 @@ fn respond(status: StatusCode, callback: Option<&str>, json: Vec<u8>) -> Result<
     Ok(response)
 }
 
-/// The response as VoltDB writes it.
+/// A response in VoltDB's JSON format.
 struct JsonResponse<'a> {
     response: &'a VoltResponse<'a>,
     form: Form,

@@ -132,7 +132,7 @@ pub(crate) async fn while_consumer<T>(
     Err(ErrorCode::GroupAuthorizationFailed)
 }
 
-/// Why a whole request is refused.
+/// An authorization error that rejects an entire request.
 pub(crate) struct AccessError(ErrorCode, PermissionDenied);
 
 /// Refuses a request, or says what the audit trail is to say of it, if it changes topics or groups.

@@ -30,7 +30,7 @@ use tollgate_sys::clock;
 /// Of a topic that clients make.
 const PARTITIONS_MAX: i32 = 1000;
 
-/// Why something is not done, with a text for people.
+/// An error code with a human-readable message.
 pub(crate) type AdminError = (ErrorCode, String);
 
 fn failed(error: &CallError) -> AdminError {

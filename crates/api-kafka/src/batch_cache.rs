@@ -15,10 +15,11 @@ const BYTES_MAX: usize = 64 << 20;
 /// What is held beside each batch, about.
 const OVERHEAD_BYTES: usize = 200;
 
-/// A partition of a topic, by the topic's serial: its number comes from its name, which may be used again.
+/// A topic's serial and a partition. The topic number is unsuitable, because it is derived from the name,
+/// which can be reused.
 pub(crate) type CacheKey = (i64, i32);
 
-/// Record batches by stream, partition and offset, within a budget of memory.
+/// A memory-bounded cache of record batches, keyed by stream, partition and offset.
 #[derive(Default)]
 pub(crate) struct BatchCache {
     kept: Mutex<CacheState>,
@@ -27,14 +28,14 @@ pub(crate) struct BatchCache {
 
 #[derive(Default)]
 struct CacheState {
-    /// By the offset of the first row.
+    /// The batches of each partition, keyed by the offset of their first row.
     places: FxHashMap<CacheKey, BTreeMap<i64, CachedBatch>>,
-    /// In the order they came.
+    /// The keys in insertion order.
     order: VecDeque<(CacheKey, i64)>,
     bytes: usize,
 }
 
-/// A batch in its place.
+/// An encoded batch and the offset that follows it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct CachedBatch {
     pub(crate) next_offset: i64,

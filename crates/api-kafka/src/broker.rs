@@ -1,4 +1,4 @@
-//! What all connections of Kafka clients share: the topics, the groups, what was encoded.
+//! State shared by all Kafka connections: topics, consumer groups and the batch cache.
 
 use crate::{
     KafkaContext,
@@ -24,21 +24,21 @@ use tollgate_procedures::builtin::{
 use tollgate_registry::Registry;
 use tollgate_schema::catalog::TableId;
 
-/// The state that every Kafka connection of the node works on.
+/// The state shared by all Kafka connections of the node.
 pub(crate) struct KafkaBroker {
     pub(crate) context: Arc<KafkaContext>,
     pub(crate) topics: Topics,
     pub(crate) groups: Coordinator,
     pub(crate) encoded: BatchCache,
     pub(crate) refusals: RecentFailures,
-    /// Producer ids that were taken and not given out.
+    /// Producer IDs that are reserved but not yet assigned.
     producer_ids: Mutex<Range<i64>>,
-    /// One topic is made or changed at a time.
+    /// Serializes the creation and alteration of topics.
     pub(crate) changing: tokio::sync::Mutex<()>,
-    /// Held by those who count on it that no topic is deleted.
+    /// Held to prevent topics from being deleted.
     pub(crate) topics_stay: tokio::sync::RwLock<()>,
     pub(crate) removals: Removals,
-    /// The tenure that it was opened in is over, or is being handed over.
+    /// Set when the leader epoch in which the broker was opened has ended or leadership is being transferred.
     is_closed: tokio::sync::watch::Sender<bool>,
 }
 

@@ -16,7 +16,7 @@ const READ_BYTES: usize = 1 << 20;
 /// Keys that are remembered for one log, in bytes; records of others stay until a later time.
 const KEY_BYTES_MAX: usize = 64 << 20;
 
-/// A batch of a log.
+/// A record batch stored in a topic's log.
 struct StoredBatch {
     base_offset: i64,
     batch: Batch,

@@ -44,12 +44,13 @@ const WRITE_BYTES: usize = 256 << 10;
 /// No connection outlasts its front by more.
 const LAST_RESPONSES_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
 
-/// What becomes of a request.
+/// The result of dispatching a request.
 pub(crate) enum Disposition {
-    /// A whole response, or nothing: the client wants none.
+    /// A complete response, which is empty if the client expects none.
     Now(Out),
     Later(Pin<Box<dyn Future<Output = Out> + Send>>),
-    /// A login was refused: this is told, then nothing is read, and after a while the connection ends.
+    /// The response to a failed login. After sending it, the connection stops reading and closes after a
+    /// delay.
     Last(Out),
 }
 

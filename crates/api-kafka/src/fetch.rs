@@ -49,11 +49,11 @@ const UNKNOWN_END: i64 = -1;
 /// A wait may end early: there are readers who say weeks.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// One partition that is asked for, and what is known of the answer.
+/// A requested partition and its response, once available.
 struct PartitionFetch {
     topic: Option<Arc<Topic>>,
-    /// For a reader who may not see the stream's personal columns. His batches are his own: others get none
-    /// of them, and he none of theirs.
+    /// The mask for a consumer that may not see the stream's personal columns. Such a consumer never shares
+    /// batches with others.
     mask: Option<Arc<Mask>>,
     request: FetchPartition,
     answer: Option<PartitionData>,
@@ -181,7 +181,7 @@ struct Budget {
     to_encode: usize,
 }
 
-/// Where the records of a partition come from.
+/// The source of a partition's records.
 enum RecordSource {
     Rows(stream_read::Pending),
     Log(CallHandle<LogPage>),

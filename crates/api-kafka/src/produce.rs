@@ -43,13 +43,13 @@ use tollgate_sys::{clock, memory_pool::Reservation, offload};
 /// Kafka's acks that there are: none, the leader's, all replicas'. The last two mean the same here.
 const ACKS: [i16; 3] = [0, 1, -1];
 
-/// A request whose records are on their way.
+/// A produce request whose records are in flight.
 pub(crate) struct PendingProduce {
     topics: Vec<(String, Vec<Part>)>,
     answers: Result<Pending, AdmissionError>,
     is_answered: bool,
     latency: Arc<Latency>,
-    /// On the stopwatch.
+    /// The arrival time on the monotonic clock, in microseconds.
     received_us: u64,
     _memory: Reservation,
 }
@@ -74,11 +74,11 @@ enum Outcome {
     },
 }
 
-/// Why records are not taken.
+/// The reason records were rejected.
 pub(crate) struct ProduceError {
     pub(crate) error: ErrorCode,
     pub(crate) message: Option<String>,
-    /// Single records, by their place in the batch.
+    /// Errors of individual records, by index in the batch.
     pub(crate) records: Vec<(i32, String)>,
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct Topics {
 struct TopicIndex {
     by_name: BTreeMap<String, Arc<Topic>>,
     by_id: FxHashMap<TopicId, Arc<Topic>>,
-    /// What those that the schema and the configuration declare were made of, by name.
+    /// The declarations of the topics defined by the schema and the configuration, by name.
     declared: BTreeMap<String, Declaration>,
 }
 

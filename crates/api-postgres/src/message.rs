@@ -12,7 +12,7 @@ const GSS_CODE: u32 = 80_877_104;
 #[derive(Debug, PartialEq, Eq)]
 pub enum StartupPacket {
     TlsRequest,
-    /// The client asks for Kerberos' encryption, and goes on without it.
+    /// A request for GSSAPI (Kerberos) encryption. The client continues without it.
     GssRequest,
     Cancel(CancelKey),
     Startup(Startup),

@@ -168,7 +168,7 @@ fn sort(
     by_executor
 }
 
-/// Takes the replies to the calls of one batch call: the handle of each is its row's number.
+/// A collector for the replies to a batch call. The handle of each call is its row number.
 struct ReplyCollector {
     sink: Arc<CallSink>,
     handle: i64,

@@ -60,7 +60,7 @@ pub async fn serve(listener: TcpListener, context: Arc<VoltContext>, front: Arc<
     .await;
 }
 
-/// Lists a connection as long as it lives.
+/// A guard that keeps a connection in the connection list until dropped.
 struct Registration(Arc<VoltContext>, Arc<ConnectionMetrics>);
 
 impl Registration {
@@ -76,7 +76,7 @@ impl Drop for Registration {
     }
 }
 
-/// Has the writer end after what it was given so far, whatever ends the connection.
+/// A guard that stops the writer after its queued output, however the connection ends.
 struct CloseOnDrop(Arc<ConnectionSink>);
 
 impl Drop for CloseOnDrop {

@@ -114,9 +114,9 @@ async fn read_large_call(
 }
 
 struct CompleteFrames {
-    /// How much of the buffer is whole frames.
+    /// The number of buffered bytes that form complete frames.
     bytes: usize,
-    /// What the frame behind them still needs.
+    /// The number of bytes needed to complete the next frame.
     missing: usize,
 }
 

@@ -1,5 +1,5 @@
-//! What the server says of its tables and procedures (`@SystemCatalog`): the types that text from a command
-//! line or a file is converted to.
+//! Table and procedure metadata from `@SystemCatalog`, used to convert command-line and file text to the
+//! declared types.
 
 use crate::{Connection, ResultTable};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -14,9 +14,9 @@ use tollgate_schema::{
 pub struct DeclaredField {
     pub name: String,
     pub declared_type: Type,
-    /// What a column gets when nothing is given, if it is a constant.
+    /// The column's default, if it is a constant.
     pub default: Option<Value>,
-    /// When nothing is given, it gets the time.
+    /// Whether the column defaults to the current time.
     pub default_now: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What a call brought back, owned.
+//! Owned responses to procedure calls.
 
 use crate::error::Malformed;
 use tollgate_schema::{
@@ -6,11 +6,11 @@ use tollgate_schema::{
     value::Value,
 };
 
-/// How a call went, and its result tables.
+/// The status and result tables of a call.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CallResponse {
     pub status: Status,
-    /// Empty when the server said nothing.
+    /// Empty if the server sent no message.
     pub status_text: String,
     pub tables: Vec<ResultTable>,
 }

@@ -32,12 +32,12 @@ enum Verdict {
     Decision(i8),
 }
 
-/// What clients have seen so far.
+/// The call outcomes that clients have observed.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct ClientStats {
     pub acknowledged: u64,
     pub refused: u64,
-    /// By the answer, or because the connection was lost.
+    /// Calls with an unknown outcome, either reported by the server or due to a lost connection.
     pub unknown: u64,
     /// Acknowledged after more than 100 ms.
     pub late: u64,
@@ -45,15 +45,15 @@ pub struct ClientStats {
     pub longest_silence_ms: u64,
 }
 
-/// What the data says of the taps.
+/// The result of checking the taps against the stored data.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct AuditResults {
     #[serde(flatten)]
     pub seen: ClientStats,
-    /// Acknowledged ones that are there, with the decision that was given.
+    /// Acknowledged taps that are stored with the decision that the client received.
     pub found: u64,
     pub twice: u64,
-    /// There, although their caller was told that they were not applied.
+    /// Taps that are stored although they were reported as not applied.
     pub refused_but_there: u64,
 }
 

@@ -1,10 +1,10 @@
-//! What the server in this process says of itself, whatever runs on it.
+//! Workload-independent statistics of the in-process server.
 
 use crate::cli::output::{bytes_text, grouped};
 use serde_json::{Map, Value as Json, json};
 use tollgate_services::status::node_status::NodeStatus;
 
-/// Read at one moment.
+/// A sample of the node's statistics.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeStats {
     pub(super) resident_bytes: u64,

@@ -1,15 +1,15 @@
-//! What the server in this process says of itself and of the metro's rules.
+//! Statistics of the in-process server and of the metro rules.
 
 use super::{exported::Exported, node_stats::NodeStats};
 use crate::cli::output::grouped;
 use serde_json::{Map, Value as Json, json};
 use tollgate_services::status::{calls::CallStatus, node_status::NodeStatus};
 
-/// Read at one moment.
+/// A sample of the demo's statistics.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DemoStats {
     pub(super) node: NodeStats,
-    /// How often each rule hit that entries are judged by.
+    /// The hit count of each rule that evaluates entries.
     pub(super) fraud_by_rule: Vec<(String, u64)>,
     pub(super) exported: Option<Exported>,
 }

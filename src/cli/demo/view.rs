@@ -27,14 +27,14 @@ pub(super) struct View {
     fraud_read: TopicRead,
 }
 
-/// Counts at one moment: the next table shows what was added.
+/// A sample of the counters, from which the next frame computes the increase.
 #[derive(Clone, Copy, Default)]
 struct Counts {
     seconds: f64,
     decisions: u64,
 }
 
-/// One drawing's numbers.
+/// The data for one refresh of the display.
 struct Frame<'a> {
     seconds: f64,
     now_per_second: u64,

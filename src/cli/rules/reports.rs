@@ -1,4 +1,4 @@
-//! Back-tests and reports as a terminal shows them.
+//! Formats backtests and reports for the terminal.
 
 use super::api::{cell, items, table};
 use serde_json::{Value as Json, json};

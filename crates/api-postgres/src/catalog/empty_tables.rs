@@ -1,5 +1,5 @@
-//! The tables of `pg_catalog` for things that there are none of here, such as triggers and sequences. Clients
-//! join them without asking first. It never knows: our catalogue.
+//! Empty `pg_catalog` tables for objects that Tollgate does not have, such as triggers and sequences. Clients
+//! join these tables without checking that they exist.
 
 use super::table::{Table, table};
 

@@ -64,7 +64,7 @@ pub(crate) struct Viewer {
     pub(crate) process: i32,
 }
 
-/// What one statement sees. What takes time is computed when it is first asked for.
+/// The catalog state visible to one statement. Expensive parts are computed on first use.
 struct CatalogContext {
     context: Arc<PostgresContext>,
     sessions: Arc<Sessions>,

@@ -1,5 +1,5 @@
-//! The schema `tollgate`: what this server has and PostgreSQL has no table for. Each has rows only for those
-//! who may ask for the same over HTTP. It never knows: rows of the user's tables.
+//! The `tollgate` schema: catalog tables for features with no PostgreSQL equivalent. Each table returns rows
+//! only to users who may read the same information over HTTP.
 
 use super::{
     CatalogContext,

@@ -1,4 +1,4 @@
-//! Facts of the cluster and of what can be called, gathered from what the node publishes.
+//! Collects cluster and procedure metadata from the node's published status.
 
 use super::state::SystemState;
 use crate::{

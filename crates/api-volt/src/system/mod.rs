@@ -111,7 +111,7 @@ enum Answer {
     Later(AsyncProcedure),
 }
 
-/// System procedures that wait for executors, compute, or touch a disk.
+/// System procedures that wait for executors, are CPU-intensive, or perform disk I/O.
 enum AsyncProcedure {
     /// `@SystemCatalog COLUMNS`, which plans every virtual view.
     Columns,
@@ -278,7 +278,7 @@ impl AsyncProcedure {
     }
 }
 
-/// What a name means.
+/// A system procedure, resolved from its name.
 #[derive(Clone, Copy)]
 enum SystemProcedure {
     Ping,
@@ -289,7 +289,7 @@ enum SystemProcedure {
     GetPartitionKeys,
     Pause(bool),
     Slow(fn() -> AsyncProcedure),
-    /// VoltDB has it; why it is not here.
+    /// An unsupported VoltDB procedure, with the reason.
     Refused(&'static str),
 }
 

@@ -1,5 +1,4 @@
-//! What callers of system procedures share, over the Volt port and over HTTP, and the task that looks after
-//! it.
+//! State shared by system procedure calls over the VoltDB and HTTP ports, and the task that maintains it.
 
 use super::{info, subscribers::Subscribers};
 use crate::{SystemContext, system_tables::info::ProcedureInfo};
@@ -11,16 +10,16 @@ use tollgate_schema::catalog::Catalog;
 use tollgate_services::status::call_stats::Calls;
 use tollgate_sys::{clock, process};
 
-/// The state that every caller of system procedures works on.
+/// The state shared by all system procedure calls.
 pub struct SystemState {
     pub(super) context: Arc<SystemContext>,
     pub(super) subscribers: Subscribers,
     pub(super) hostname: String,
-    /// What clients can call, over these tables.
+    /// The procedures that clients can call, with the catalog they were listed for.
     procedures: Mutex<(Arc<Catalog>, Arc<Vec<ProcedureInfo>>)>,
-    /// Each executor's counters when somebody last asked for those since the last time.
+    /// Each executor's counters at the last request for interval statistics.
     pub(super) counted: Mutex<Vec<Counters>>,
-    /// The same of each connection's calls.
+    /// Each connection's call counters at the last request for interval statistics.
     pub(super) initiated: Mutex<BTreeMap<(i64, ProcedureId), Calls>>,
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Subscriber {
     told: Mutex<SentVersions>,
 }
 
-/// What a connection knows.
+/// The topology and procedure list last sent to a connection.
 #[derive(Default)]
 struct SentVersions {
     subscribed: bool,

@@ -1,43 +1,43 @@
-//! What the server knows of itself, as plain values: the input of every answer here. Lists that an answer
-//! does not need may stay empty.
+//! Server metadata as plain values, from which the system tables are built. Lists that a response does not
+//! use may be left empty.
 
 use serde::{Deserialize, Serialize};
 use tollgate_schema::types::Type;
 
-/// The cluster, its nodes and who leads what.
+/// The cluster's nodes and partition leaders.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterInfo {
     pub cluster_id: u8,
-    /// When the cluster was first started; equal on all nodes, told at login.
+    /// The time of the cluster's first start. It is the same on all nodes and is sent in the login response.
     pub start_ms: i64,
     /// The node that coordinates multi-partition transactions.
     pub coordinator: i32,
-    /// Copies of each partition beyond the first.
+    /// The number of replicas of each partition, minus one.
     pub k_factor: u16,
-    /// Clients have to log in.
+    /// Whether clients must authenticate.
     pub is_secured: bool,
     pub nodes: Vec<NodeInfo>,
-    /// By partition number.
+    /// Indexed by partition number.
     pub partitions: Vec<PartitionInfo>,
 }
 
-/// Where one partition lives.
+/// The placement of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionInfo {
-    /// Node that leads it.
+    /// The leader node.
     pub leader: i32,
-    /// Nodes that hold it, the leader among them.
+    /// The nodes that hold a replica, including the leader.
     pub replicas: Vec<i32>,
 }
 
-/// One node.
+/// The addresses, version and resources of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeInfo {
     pub host_id: i32,
     pub hostname: String,
-    /// Where clients reach it.
+    /// The address advertised to clients.
     pub ip_address: String,
-    /// What its ports listen on; empty for all interfaces.
+    /// The interface that its ports listen on, or empty for all interfaces.
     pub client_interface: String,
     pub client_port: u16,
     pub admin_port: u16,

@@ -1,4 +1,4 @@
-//! Station names and bus routes as station ids.
+//! Maps station names and bus routes to station IDs.
 
 use super::tap::Location;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,15 +24,15 @@ const BUS_FARE_CENTS: i16 = 100;
 /// Longer names are cut.
 const NAME_BYTES_MAX: usize = 25;
 
-/// Knows the id of every place.
+/// The station ID of each location.
 #[derive(Clone, Debug, Default)]
 pub struct Locations {
-    /// By the name in the taps.
+    /// Keyed by the name used in the taps.
     stations: BTreeMap<String, i16>,
     bus_routes: BTreeMap<String, i16>,
-    /// The stations to be created, whatever the taps call them.
+    /// The stations to create, regardless of their names in the taps.
     names: BTreeMap<i16, String>,
-    /// Names in the taps that are not quite those of the stations: the tap's, the station's.
+    /// Inexact matches, as pairs of the name in the taps and the station name.
     pub loose: Vec<(String, String)>,
 }
 

@@ -12,7 +12,7 @@ pub enum Ticket {
     Season,
 }
 
-/// Where a tap is made.
+/// The location of a tap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Location<'a> {
     Station(&'a str),

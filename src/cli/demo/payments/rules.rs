@@ -5,14 +5,14 @@ use std::{sync::Arc, time::Instant};
 use tollgate_registry::Registry;
 use tollgate_rules::{Policy, model::Ruleset};
 
-/// Every version of a pack's policies that was seen in force. Each counts for itself, so that nothing is lost
-/// when another takes its place.
+/// Every version of a pack's policies that has been observed as active. Each has its own counters, so no
+/// counts are lost when it is replaced.
 pub(super) struct ActiveRules {
     pack: String,
     versions: Vec<Arc<Policy>>,
-    /// With the moments when they were first seen.
+    /// The rulesets, each with the time it was first observed.
     rulesets: Vec<(Ruleset, Instant)>,
-    /// What each rule had when the run began, in the order of [`ActiveRules::hits`].
+    /// Each rule's hit count at the start of the run, in the order of [`ActiveRules::hits`].
     earlier_hits: Vec<u64>,
 }
 

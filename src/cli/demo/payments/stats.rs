@@ -1,4 +1,4 @@
-//! What a run has come to at one moment: for the live table, and in the end for people and as JSON.
+//! Statistics of a payments run, for the live table and for the final text and JSON reports.
 
 use crate::cli::{
     demo::{
@@ -14,19 +14,19 @@ use tollgate_loadgen::simulate::{assessments::AssessmentTally, tally::CallTally}
 /// Decisions that were read from their topic, by action.
 pub(super) type Decisions = BTreeMap<String, u64>;
 
-/// Read at one moment.
+/// A sample of the run's statistics.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PaymentStats {
     pub(super) seconds: f64,
     /// Payments over HTTP.
     pub(super) assessments: AssessmentTally,
-    /// Payments over Kafka, as far as they were taken.
+    /// Payments over Kafka that the server has accepted.
     pub(super) transactions: CallTally,
     pub(super) decisions: Decisions,
     pub(super) rule_hits: Vec<(String, u64)>,
-    /// Those that were in force, the first one first.
+    /// The rulesets that have been active, oldest first.
     pub(super) rulesets: Vec<String>,
-    /// Which rules are in force, and since when.
+    /// A description of the active rules and their activation time.
     pub(super) in_force: String,
     pub(super) node: NodeStats,
 }

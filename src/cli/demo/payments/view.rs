@@ -11,12 +11,12 @@ pub(super) struct View {
     last: PaymentStats,
 }
 
-/// One drawing's numbers.
+/// The data for one refresh of the display.
 struct Frame<'a> {
     now: &'a PaymentStats,
-    /// Those of the drawing before.
+    /// The statistics of the previous frame.
     last: &'a PaymentStats,
-    /// Durations between the two.
+    /// The latencies recorded between the two frames.
     interval: LatencySummary,
 }
 

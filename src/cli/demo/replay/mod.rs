@@ -126,7 +126,7 @@ fn survey(path: &Path) -> Result<(Survey, Option<String>)> {
     Ok((survey, cut))
 }
 
-/// What the file was like.
+/// A summary of the replayed file.
 struct FileSummary<'a> {
     survey: &'a Survey,
     unknown: &'a Unknown,

@@ -17,14 +17,14 @@ use tollgate_sys::{
     stop::{self, StopSignal},
 };
 
-/// What every simulator needs to know.
+/// The settings shared by all simulators.
 #[derive(Clone)]
 pub struct DriverContext {
     pub server: ServerAddress,
     pub stop: Arc<StopSignal>,
-    /// When to end without being told; `None`: never.
+    /// The time at which to stop, or `None` to run until signaled.
     pub end: Option<Instant>,
-    /// Calls that may wait for their reply.
+    /// The maximum number of calls in flight.
     pub window: u32,
 }
 
@@ -77,5 +77,5 @@ impl DriverContext {
     }
 }
 
-/// A simulator's outcome: losing the server is an error unless it was told to stop.
+/// The result of a simulator run. Losing the connection is an error unless a stop was requested.
 type DriverResult = Result<(), ClientError>;
