@@ -28,6 +28,9 @@ pub(crate) struct ViewPlan {
     /// The source's own columns.
     columns: Vec<KeyColumn>,
     computed: Vec<Computed>,
+    /// `Legacy` for a view over a stream. Its groups are stored in snapshots and deleted by key in the log,
+    /// so every version must assign a row to the same group. Other views are recomputed during recovery.
+    semantics: Semantics,
     filter: Vec<Condition>,
     groups: Vec<Group>,
     pub(crate) aggregates: Vec<AggregatePlan>,
@@ -115,6 +118,7 @@ impl ViewPlan {
             source: view.source,
             columns: (0..source.columns.len()).map(column).collect(),
             computed: view.computed.clone(),
+            semantics: if source.is_stream() { Semantics::Legacy } else { Semantics::Query },
             filter: view.filter.iter().map(condition).collect(),
             groups: view.groups.iter().map(|group| Group::new(group, column)).collect(),
             aggregates: aggregates.collect(),
@@ -142,7 +146,7 @@ impl ViewPlan {
         }
         // An earlier version may have stored a row that fails only under the current rules.
         let is_admitted = self
-            .evaluate(row, room, Semantics::Query)
+            .evaluate(row, room, self.semantics)
             .or_else(|error| self.evaluate(row, room, Semantics::Legacy).map_err(|_| error))?;
         Ok(is_admitted.then_some(room.as_ref()))
     }

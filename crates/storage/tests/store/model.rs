@@ -150,14 +150,15 @@ impl Model {
             true => self.tables[usize::from(definition.source)].appended.iter().map(|(_, row)| row).collect(),
             false => self.rows(definition.source).iter().collect::<Vec<_>>(),
         };
+        let semantics = if source.is_stream() { Semantics::Legacy } else { Semantics::Query };
         let mut groups: BTreeMap<Vec<u8>, Group> = BTreeMap::new();
         if definition.groups.is_empty() {
             groups.insert(sort_key(&[]), Default::default());
         }
         for row in rows {
             let values = record::decode_row(source, row.as_ref());
-            let Some(values) =
-                with_computed(definition, values).map_err(|error| WriteError::Expression { view, error })?
+            let Some(values) = with_computed(definition, values, semantics)
+                .map_err(|error| WriteError::Expression { view, error })?
             else {
                 continue;
             };
@@ -176,13 +177,17 @@ impl Model {
 type Group = (Vec<Value>, Vec<Vec<Value>>);
 
 /// The row with what the view computes of it, if it belongs to the view.
-fn with_computed(view: &ViewDef, mut values: Vec<Value>) -> Result<Option<Vec<Value>>, ExpressionError> {
+fn with_computed(
+    view: &ViewDef,
+    mut values: Vec<Value>,
+    semantics: Semantics,
+) -> Result<Option<Vec<Value>>, ExpressionError> {
     let own = values.len();
     let compute = |count: usize, values: &mut Vec<Value>| {
         while values.len() < count {
             let computed = &view.computed[values.len() - own];
             let column = &|column: usize| values[column].clone();
-            let value = computed.expression.value(&RowContext { column, semantics: Semantics::Query })?;
+            let value = computed.expression.value(&RowContext { column, semantics })?;
             values.push(convert(&value, computed.column_type).expect("its type is known"));
         }
         Ok::<_, ExpressionError>(())

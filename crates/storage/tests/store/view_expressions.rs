@@ -33,3 +33,13 @@ fn rows_accepted_by_earlier_versions_are_still_accepted() {
     let index = "CREATE TABLE t (s VARCHAR(30)); CREATE UNIQUE INDEX i ON t (CAST(s AS TIMESTAMP))";
     assert_eq!(rows_after(index, &[&["2024-01-01".into()], &["2024-01-01T01:00+01".into()]]).len(), 2);
 }
+
+#[test]
+fn views_over_streams_keep_the_groups_of_earlier_versions() {
+    let view = "CREATE VIEW v AS SELECT k, COUNT(*) FROM t WHERE f <> k GROUP BY k";
+    let row = [Value::BigInt(9_007_199_254_740_993), Value::Float(9_007_199_254_740_992.0)];
+    for (source, groups) in [("TABLE t", 0), ("STREAM t PARTITION ON COLUMN k", 1)] {
+        let schema = format!("CREATE {source} (k BIGINT NOT NULL, f FLOAT); {view}");
+        assert_eq!(rows_after(&schema, &[&row]).len(), groups, "{source}");
+    }
+}
