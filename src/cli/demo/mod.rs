@@ -134,7 +134,7 @@ impl Demo {
             return payments.run(tollgate_metro::registry());
         }
         // The table shows that an export waits.
-        start_logging("warn,tollgate::export::facts=error")?;
+        start_logging("warn,tollgate_services::export::stats=error")?;
         let stop = StopSignal::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
