@@ -1,20 +1,14 @@
 //! Those of the published code's defects that a text script can't show; the others are in tests/scripts by
 //! name.
 
-use crate::support::{Server, http, line};
-use std::{collections::BTreeMap, process::Command};
+use crate::support::{Server, http, line, programs, wait};
+use std::{
+    collections::BTreeMap,
+    process::{Command, Stdio},
+};
 use tollgate_schema::value::Value;
 
-/// The published simulator asks for station 0 when a train at the first station runs backwards.
-#[test]
-fn defect_08_trains_turn_at_the_terminus() {
-    let server = Server::start();
-    line::load(&server);
-    let mut simulate = Command::new(env!("CARGO_BIN_EXE_tollgate"));
-    simulate.args(["simulate", "trains", "--rate", "50", "--seconds", "2"]);
-    simulate.args(["--server", &server.volt.to_string()]);
-    let printed = crate::support::programs::run(&mut simulate);
-
+fn stations_by_train(server: &Server) -> BTreeMap<i32, Vec<i32>> {
     let sql = "SELECT train_id, station_id FROM train_events ORDER BY time";
     let answer = server.connect().call("@AdHoc", &[Value::Varchar(sql.to_string())]).unwrap();
     assert!(answer.is_success(), "{}", answer.status_text);
@@ -23,7 +17,32 @@ fn defect_08_trains_turn_at_the_terminus() {
         let [Value::Integer(train), Value::Integer(station)] = row[..] else { panic!("{row:?}") };
         lines.entry(train).or_default().push(station);
     }
-    assert_eq!(lines.len(), 8, "eight trains run: {printed}");
+    lines
+}
+
+fn has_turned(lines: &BTreeMap<i32, Vec<i32>>) -> bool {
+    lines.values().any(|stations| {
+        stations.windows(3).any(|w| (w[0] == 2 && w[2] == 1) || (w[0] == 16 && w[2] == 17))
+            && stations.windows(3).any(|w| (w[0] == 1 && w[2] == 2) || (w[0] == 17 && w[2] == 16))
+    })
+}
+
+/// The published simulator asks for station 0 when a train at the first station runs backwards.
+#[test]
+fn defect_08_trains_turn_at_the_terminus() {
+    let server = Server::start();
+    line::load(&server);
+    let mut simulate = Command::new(env!("CARGO_BIN_EXE_tollgate"));
+    simulate.args(["simulate", "trains", "--rate", "50", "--seconds", "120"]);
+    simulate.args(["--server", &server.volt.to_string()]);
+    let simulator = simulate.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let turned = wait::until(|| has_turned(&stations_by_train(&server)).then_some(()));
+    programs::signal(simulator.id(), libc::SIGTERM);
+    let output = simulator.wait_with_output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    let lines = stations_by_train(&server);
+    assert_eq!(lines.len(), 8, "eight trains run: {output:?}");
     for (train, stations) in &lines {
         assert!(stations.iter().all(|station| (1..=17).contains(station)), "train {train}: {stations:?}");
         let steps = stations.windows(2).map(|pair| pair[1] - pair[0]);
@@ -32,11 +51,10 @@ fn defect_08_trains_turn_at_the_terminus() {
             "train {train} leaves no station out: {stations:?}"
         );
     }
-    let turned = lines.values().any(|stations| {
-        stations.windows(3).any(|w| (w[0] == 2 && w[2] == 1) || (w[0] == 16 && w[2] == 17))
-            && stations.windows(3).any(|w| (w[0] == 1 && w[2] == 2) || (w[0] == 17 && w[2] == 16))
-    });
-    assert!(turned, "some train reached an end of the line and came back: {lines:?}");
+    assert!(
+        turned.is_some() && has_turned(&lines),
+        "some train reached an end of the line and came back: {lines:?}"
+    );
 }
 
 /// The published procedures have no identity of a call, so that one sent twice charges twice.

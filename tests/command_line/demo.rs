@@ -105,10 +105,23 @@ fn a_cluster_whose_leader_is_killed_by_a_key() {
     let directory = tempfile::tempdir().unwrap();
     let keys = directory.path().join("keys");
     std::fs::write(&keys, "k").unwrap();
-    let arguments =
-        "demo --nodes 3 --cards 100 --rate 300 --seconds 3 --json --volt-port 0 --http-port 0 --kafka-port 0";
+    let arguments = "demo --nodes 3 --cards 100 --rate 300 --seconds 60 --json \
+        --volt-port 0 --http-port 0 --kafka-port 0";
     let mut demo = super::command(directory.path(), &arguments.split(' ').collect::<Vec<_>>());
-    let ran = super::outcome(demo.stdin(std::fs::File::open(keys).unwrap()));
+    demo.stdin(std::fs::File::open(keys).unwrap()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut demo = demo.spawn().unwrap();
+    let (mut err, mut is_stopping) = (String::new(), false);
+    for line in BufReader::new(demo.stderr.take().unwrap()).lines().map(Result::unwrap) {
+        let has_decisions = line.contains(" leads; ") && !line.contains("; 0 decisions");
+        if has_decisions && err.contains(" is killed;") && !is_stopping {
+            programs::signal(demo.id(), libc::SIGTERM);
+            is_stopping = true;
+        }
+        err.extend([line.as_str(), "\n"]);
+    }
+    let output = demo.wait_with_output().unwrap();
+    let out = String::from_utf8(output.stdout).unwrap();
+    let ran = super::Outcome { code: output.status.code().unwrap_or(-1), out, err };
     let summary = ran.json();
     assert_eq!((ran.code, &summary["faults"], &summary["twice"]), (0, &1.into(), &0.into()), "{ran:?}");
     assert!(summary["found"] == summary["acknowledged"] && summary["found"] != 0, "{ran:?}");

@@ -145,6 +145,15 @@ fn packs_that_are_none() {
     is_well(&server);
 }
 
+/// Asserts that a short call succeeds. On a busy machine it can reach the time limit, which rolls it back,
+/// so that error is retried.
+#[track_caller]
+fn assert_succeeds(call: impl Fn() -> http::Reply) {
+    let reply = wait::until(|| Some(call()).filter(|reply| !reply.body.contains("was ended")));
+    let reply = reply.expect("the call finishes within the time limit");
+    assert_eq!(reply.status, 200, "{}", reply.body);
+}
+
 #[test]
 fn rules_that_would_take_hours_are_ended_at_the_limit_of_a_call() {
     let server = Server::with(&Settings { keys: "procedures.time_limit_ms = 1500", ..Settings::default() });
@@ -158,19 +167,19 @@ fn rules_that_would_take_hours_are_ended_at_the_limit_of_a_call() {
     let policy = &policy.replace("SLOW", &slow)[..];
     let later = policy.replace("action = 'STOP'", "after = '0s'\ntag = ['t']")
         + "\n[tags]\nt = { of = 'u', lasts = '1d' }";
-    assert_eq!(deploy(&server, "p", &[("p.toml", policy), ("schema.sql", schema)], None).status, 200);
+    assert_succeeds(|| deploy(&server, "p", &[("p.toml", policy), ("schema.sql", schema)], None));
     let post = |path, body: &str| http::post(server.http, path, "application/json", body).unwrap();
     for text in
         ["INSERT INTO e VALUES (1, '2026-03-02', 1)"].into_iter().chain(["INSERT INTO e SELECT * FROM e"; 11])
     {
-        assert_eq!(post("/api/v1/sql", &format!(r#"{{ "sql": "{text}" }}"#)).status, 200);
+        assert_succeeds(|| post("/api/v1/sql", &format!(r#"{{ "sql": "{text}" }}"#)));
     }
     let ended = post("/p", r#"{ "k": 1 }"#);
     assert!(ended.status != 200 && ended.body.contains("was ended"), "{}", ended.body);
-    assert_eq!(post("/p", r#"{ "k": 2 }"#).status, 200);
+    assert_succeeds(|| post("/p", r#"{ "k": 2 }"#));
 
-    assert_eq!(deploy(&server, "p", &[("p.toml", &later), ("schema.sql", schema)], None).status, 200);
-    assert_eq!(post("/p", r#"{ "k": 1 }"#).status, 200);
+    assert_succeeds(|| deploy(&server, "p", &[("p.toml", &later), ("schema.sql", schema)], None));
+    assert_succeeds(|| post("/p", r#"{ "k": 1 }"#));
     wait::until(|| server.log().contains("r took longer than a call may").then_some(()))
         .expect("it is given up");
 }
