@@ -22,20 +22,16 @@ pub mod model;
 pub mod runtime;
 mod system_procedures;
 
-pub use casework::exposure::Exposure;
-pub use casework::historical_pack::HistoricalPack;
-pub(crate) use compile::compiled_catalog::PackProcedures;
-pub use compile::compiled_catalog::procedures;
-pub use compile::diagnostic::error_lines;
-pub use compile::lists_of;
+pub use casework::{exposure::Exposure, historical_pack::HistoricalPack};
 pub use compile::{
-    CompiledPack, NAME_RULE, TEST_SUFFIX, compile, compiled_catalog::CompiledCatalog, is_name, length_us,
-    model_files, ruleset, sha256,
-};
-pub use compile::{costs::Cost, definition::is_attachment};
-pub use compile::{
-    diagnostic::{Diagnostic, PackError},
+    CompiledPack, NAME_RULE, TEST_SUFFIX, compile,
+    compiled_catalog::{CompiledCatalog, PackProcedures, procedures},
+    costs::Cost,
+    definition::is_attachment,
+    diagnostic::{Diagnostic, PackError, error_lines},
+    is_name, length_us, lists_of, model_files,
     pack_schema::{SCHEMA_FILE, rollback_warnings},
+    ruleset, sha256,
 };
 pub use model::{OnError, Policies, Policy, PolicyName, decision_id, hex, parse_id};
 pub use runtime::retention::DecisionRetention;
