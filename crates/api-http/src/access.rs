@@ -27,7 +27,7 @@ pub(crate) const SESSION_COOKIE: &str = "tollgate_session";
 pub(crate) enum Requirement {
     /// No authentication is attempted.
     Nothing,
-    /// A client that cannot authenticate proceeds anonymously.
+    /// A client without credentials proceeds anonymously.
     Nobody,
     /// Any authenticated user. The handler may check further permissions.
     Login,

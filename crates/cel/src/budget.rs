@@ -5,7 +5,7 @@
 //! string. Because strings are charged by length, the budget also bounds the memory they occupy.
 //!
 //! The counter is thread-local and exhaustion unwinds to the enclosing [`limit`], as an
-//! [interrupt](tollgate_procedures::interrupt) does. An error value would not do: `||` and `given` absorb their operands'
+//! interrupted procedure does. An error value would not do: `||` and `given` absorb their operands'
 //! errors, and running totals would cache the result.
 
 use regex_syntax::hir::{Hir, HirKind};

@@ -47,7 +47,7 @@ use proc_macro::TokenStream;
 ///   or empty where there are none; `DEFAULT NOW` becomes the transaction's time when the row is written);
 ///   `CardsMut`, a row being updated; `CardsRows` and `CardsTable`, the
 ///   handles; `Cards::ID`, its place in the schema;
-/// - `Tables`, implemented for every [`tollgate_storage::typed::Access`]: `tx.cards()` is the handle that
+/// - `Tables`, implemented for every `tollgate_storage::typed::Access`: `tx.cards()` is the handle that
 ///   writes and reads, `tx.read().cards()` one that only reads and so lets rows of several tables be held at
 ///   once;
 /// - `ReadTables`, which reads from any store.

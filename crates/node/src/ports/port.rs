@@ -1,7 +1,5 @@
-//! The door of a port: accepts connections, has [`places`](super::slots) decide who stays, and counts and
-//! logs who does not. All ports let in the same way.
-//!
-//! Runs on: net threads. It never knows: a protocol.
+//! Admission control shared by all ports: accepts connections, applies the limits of the `slots` module,
+//! and counts and logs rejections. It runs on the network threads and is independent of client protocols.
 
 pub use super::slots::Reason;
 

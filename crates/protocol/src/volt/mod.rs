@@ -1,5 +1,5 @@
-//! The VoltDB client protocol. Each message is a length-prefixed [`frame`]. After the [`login`] exchange,
-//! every [`invocation`] receives one [`response`].
+//! The VoltDB client protocol. Each message is a length-prefixed frame. After the [`login`] exchange,
+//! every [`invocation`] receives one response.
 
 pub mod invocation;
 pub mod login;

@@ -55,7 +55,7 @@ message! {
 message! {
     struct KeptDecision {
         id: DecisionId,
-        /// See [`StoredDecision::read`].
+        /// See [`StoredDecision::read`](crate::runtime::stored_decision::StoredDecision::read).
         decision: Bytes,
     }
 }

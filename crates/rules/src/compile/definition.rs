@@ -341,9 +341,9 @@ impl From<String> for ListDefinition {
     }
 }
 
-/// Whether the server has put a file into a pack: it keeps the [`shadow`], the [`guards`], the schema of
-/// its tables and the list of its topics there, so that they change at one position of the log like the rules
-/// themselves. They are no part of the ruleset.
+/// Returns whether the server added `file` to the pack. Attachments hold the shadow rules, the guards, the
+/// table schema and the topic list, so that these change at the same log position as the rules. They are not
+/// part of the ruleset.
 pub fn is_attachment(file: &str) -> bool {
     file.starts_with('@')
 }
