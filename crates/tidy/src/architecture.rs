@@ -2,7 +2,7 @@
 //! core.
 
 use crate::{Source, nothing_found, root, sources};
-use std::fs;
+use std::{collections::BTreeMap, fs};
 
 #[test]
 fn every_crate_has_the_workspace_license() {
@@ -20,33 +20,91 @@ fn every_crate_has_the_workspace_license() {
     }
 }
 
-/// What decides: the same inputs give the same results, on any machine, in any year.
-fn decides(source: &Source) -> bool {
-    let directories = [
-        "schema/src/",
-        "crates/sql/src/",
-        "procedures/src/",
-        "cluster/src/replica/",
-        "cluster/src/consensus/",
-        "crates/engine/src/",
-    ];
-    let files = [
-        "crates/services/src/export/lake/layout.rs",
-        "crates/services/src/export/lake/progress.rs",
-        "crates/services/src/export/progress.rs",
-        "crates/services/src/export/retry.rs",
-        "crates/node/src/security/backlog.rs",
-        "crates/node/src/security/token.rs",
-        "crates/node/src/security/verifier.rs",
-    ];
-    // Readers of streams wait for a high watermark: a lock and a list of wakers, which tokio's `Notify` is.
-    // Compressors read and write memory through the traits that files have.
-    let excepted = ["crates/engine/src/high_watermarks.rs", "crates/protocol/src/kafka/records/"];
+/// Directories and files of the deterministic core, whose results depend only on their inputs.
+const CORE: &[&str] = &[
+    "cluster/src/consensus/",
+    "cluster/src/replica/",
+    "crates/cel/src/",
+    "crates/engine/src/",
+    "crates/node/src/security/backlog.rs",
+    "crates/node/src/security/token.rs",
+    "crates/node/src/security/verifier.rs",
+    "crates/protocol/src/kafka/groups/",
+    "crates/registry/src/",
+    "crates/rules/src/",
+    "crates/services/src/export/lake/layout.rs",
+    "crates/services/src/export/lake/progress.rs",
+    "crates/services/src/export/progress.rs",
+    "crates/services/src/export/retry.rs",
+    "crates/sql/src/",
+    "crates/storage/src/",
+    "procedures/metro/src/",
+    "procedures/src/",
+    "schema/src/",
+];
+
+/// Stream readers wait for a high watermark with Tokio's `Notify`, which is only a lock and a list of wakers.
+const CORE_EXCEPTIONS: &[&str] = &["crates/engine/src/high_watermarks.rs"];
+
+/// Crates that are not linked into the server.
+const DEVELOPMENT_CRATES: &[&str] = &["bench/", "crates/testkit/", "crates/tidy/", "crates/xtask/", "tests/"];
+
+/// Exclusive limit on the lines of Rust in a crate's `src/`, including unit tests.
+const CRATE_LINES_LIMIT: usize = 20_000;
+
+fn is_core(source: &Source) -> bool {
     let is_test = source.path.contains("/tests/") || source.path.ends_with("/tests.rs");
-    if is_test || excepted.iter().any(|d| source.path.starts_with(d)) {
-        return false;
+    !is_test && source.is_under(CORE) && !source.is_under(CORE_EXCEPTIONS)
+}
+
+/// Returns whether this is a Rust file of a crate that the server is built from.
+fn is_server(source: &Source) -> bool {
+    source.crate_directory().is_some() && !source.is_under(DEVELOPMENT_CRATES)
+}
+
+/// A moved file would otherwise drop out of its check unnoticed.
+#[test]
+fn listed_paths_exist() {
+    let sources = sources();
+    let listed = [CORE, CORE_EXCEPTIONS, DEVELOPMENT_CRATES].concat();
+    let missing = listed.into_iter().filter(|path| !sources.iter().any(|s| s.is_under(&[path])));
+    nothing_found("paths listed in this file must exist", &missing.map(String::from).collect::<Vec<_>>());
+}
+
+/// No library crate may depend on a front end, which also rules out indirect dependencies between them.
+#[test]
+fn front_ends_do_not_depend_on_each_other() {
+    let lock: toml::Table = fs::read_to_string(root().join("Cargo.lock")).unwrap().parse().unwrap();
+    let (mut front_ends, mut found) = (0, Vec::new());
+    for package in lock["package"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        front_ends += usize::from(name.starts_with("tollgate-api-"));
+        if ["tollgate", "tollgate-fuzz", "bench"].contains(&name) {
+            continue;
+        }
+        let dependencies = package.get("dependencies").and_then(toml::Value::as_array).into_iter().flatten();
+        let forbidden = dependencies
+            .filter_map(toml::Value::as_str)
+            .filter(|d| d.starts_with("tollgate-api-") || *d == "tollgate");
+        found.extend(forbidden.map(|dependency| format!("{name} depends on {dependency}")));
     }
-    directories.iter().any(|d| source.path.starts_with(d)) || files.contains(&source.path.as_str())
+    nothing_found("code that front ends share belongs in `services` or `protocol`", &found);
+    assert!(front_ends >= 4, "found only {front_ends} front ends");
+}
+
+#[test]
+fn crates_are_small() {
+    let sources = sources();
+    let mut sizes = BTreeMap::<&str, usize>::new();
+    for source in &sources {
+        if let Some(directory) = source.crate_directory() {
+            *sizes.entry(directory).or_default() += source.text.lines().count();
+        }
+    }
+    let large = sizes.iter().filter(|(_, lines)| **lines >= CRATE_LINES_LIMIT);
+    let found: Vec<_> = large.map(|(directory, lines)| format!("{directory}/src: {lines} lines")).collect();
+    nothing_found(&format!("a crate must have fewer than {CRATE_LINES_LIMIT} lines"), &found);
+    assert!(sizes.contains_key(".") && sizes.contains_key("crates/rules"), "crates not found: {sizes:?}");
 }
 
 /// Whether a text has that name, and not only one that ends so.
@@ -97,12 +155,12 @@ fn modules_are_found_in_every_form_of_import() {
 }
 
 #[test]
-fn what_decides_has_no_clock_disk_network_or_thread() {
+fn the_core_has_no_clock_disk_network_or_thread() {
     let banned = ["env", "fs", "io", "net", "os", "process", "thread", "time"];
     let crates = ["tokio::", "rand::", "libc::", "memmap2::"];
     let mut found = Vec::new();
     let sources = sources();
-    for source in sources.iter().filter(|s| decides(s)) {
+    for source in sources.iter().filter(|s| is_core(s)) {
         let program = source.program();
         let modules = modules(&program, "std::").into_iter().filter(|module| banned.contains(module));
         found.extend(modules.map(|module| format!("{} uses std::{module}", source.path)));
@@ -110,17 +168,14 @@ fn what_decides_has_no_clock_disk_network_or_thread() {
         found.extend(crates.map(|name| format!("{} uses {name}", source.path)));
     }
     nothing_found("time, chance and IO come in as arguments", &found);
-    assert!(
-        sources.iter().filter(|s| decides(s)).count() > 10,
-        "the rooms that decide are where this test looks"
-    );
+    assert!(sources.iter().filter(|s| is_core(s)).count() > 10, "the deterministic core was not found");
 }
 
 /// Or the same figure is read in two ways, and they differ.
 #[test]
 fn one_file_reads_what_the_system_says_of_the_process() {
     let sources = sources();
-    let readers = sources.iter().filter(|s| s.path.starts_with("src/") && s.has_extension(&["rs"]));
+    let readers = sources.iter().filter(|s| is_server(s));
     let readers = readers.filter(|s| s.program().contains("\"/proc/")).map(|s| s.path.as_str());
     assert_eq!(readers.collect::<Vec<_>>(), ["crates/sys/src/process.rs"]);
 }
@@ -128,14 +183,17 @@ fn one_file_reads_what_the_system_says_of_the_process() {
 #[test]
 fn every_limit_is_used() {
     let sources = sources();
-    let Some(limits) = sources.iter().find(|s| s.path == "crates/config/src/limits.rs") else { return };
+    let limits = sources.iter().find(|s| s.path == "crates/config/src/limits.rs").unwrap();
     let names = limits.text.lines().filter_map(|l| l.strip_prefix("pub const ")?.split(':').next());
+    // Crates that cannot import these limits may have their own with the same names.
+    let imports_config = |s: &Source| s.is_under(&["crates/config/"]) || s.text.contains("tollgate_config");
+    let users: Vec<_> =
+        sources.iter().filter(|s| is_server(s) && imports_config(s) && s.path != limits.path).collect();
     let mut count = 0;
     let mut found = Vec::new();
     for name in names {
         count += 1;
-        let mut users = sources.iter().filter(|s| s.has_extension(&["rs"]) && s.path != limits.path);
-        if !users.any(|s| s.path.starts_with("src/") && s.text.contains(name)) {
+        if !users.iter().any(|s| s.text.contains(name)) {
             found.push(name.to_string());
         }
     }

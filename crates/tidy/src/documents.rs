@@ -1,6 +1,6 @@
-//! What the documents promise: every invariant has its tests.
+//! Checks that the tests, invariants and source files named in the documentation exist.
 
-use crate::{Source, nothing_found, sources};
+use crate::{Source, nothing_found, root, sources};
 use std::collections::BTreeSet;
 
 /// The names of all tests: functions under `#[test]` or one of its kind, and those that a macro's list makes.
@@ -45,7 +45,7 @@ fn every_invariant_names_tests_that_there_are() {
             Some((_, named)) => named.split('`').skip(1).step_by(2).collect(),
             None => Vec::new(),
         };
-        if named.is_empty() && !text.contains("Enforced by Cargo.") {
+        if named.is_empty() {
             found.push(format!("{number} has no test"));
         }
         let missing = named.iter().filter(|name| !tests.contains(**name));
@@ -77,7 +77,7 @@ fn invariants_that_the_code_refers_to_are_there() {
     let document = sources.iter().find(|s| s.path == "ARCHITECTURE.md").expect("it is there");
     let count = invariants(&document.text).len();
     let mut found = Vec::new();
-    for source in sources.iter().filter(|s| s.has_extension(&["rs"]) && s.path.starts_with("src/")) {
+    for source in sources.iter().filter(|s| s.has_extension(&["rs"]) && !s.is_under(&["crates/tidy/"])) {
         for reference in source.text.split("(invariant ").skip(1) {
             let number = crate::architecture::first_name(reference);
             if !number.parse().is_ok_and(|number: usize| (1..=count).contains(&number)) {
@@ -86,4 +86,61 @@ fn invariants_that_the_code_refers_to_are_there() {
         }
     }
     nothing_found("the code refers to invariants of ARCHITECTURE.md by number", &found);
+}
+
+/// Returns whether inline code names a source path that does not exist.
+///
+/// A path that starts with a top-level directory or contains `src` must be complete. Any other Rust file may
+/// be abbreviated to the end of its path, as in `dispatch.rs`.
+fn is_stale_path(code: &str, sources: &[Source]) -> bool {
+    const TOP_LEVEL: &[&str] = &[
+        "bench",
+        "cluster",
+        "crates",
+        "docs",
+        "examples",
+        "packaging",
+        "procedures",
+        "schema",
+        "src",
+        "tests",
+    ];
+    let is_path = code.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+    if !is_path || code.contains("NAME") {
+        return false;
+    }
+    if code.split_once('/').is_some_and(|(first, _)| TOP_LEVEL.contains(&first)) || code.contains("/src") {
+        let ignored = format!("/{}/", code.trim_end_matches('/'));
+        let is_generated =
+            sources.iter().any(|s| s.path == ".gitignore" && s.text.lines().any(|l| l == ignored));
+        return !is_generated && !root().join(code).exists();
+    }
+    let suffix = format!("/{code}");
+    code.ends_with(".rs") && !sources.iter().any(|s| s.path.ends_with(&suffix))
+}
+
+#[test]
+fn stale_paths_are_recognized() {
+    let sources = sources();
+    for code in ["src/missing", "tidy/src/lib.rs", "no_such_file.rs"] {
+        assert!(is_stale_path(code, &sources), "{code}");
+    }
+    for code in ["crates/tidy/", "documents.rs", "crates/NAME", "text/csv", "tests/libfuzzer/corpus"] {
+        assert!(!is_stale_path(code, &sources), "{code}");
+    }
+}
+
+#[test]
+fn source_paths_in_documents_exist() {
+    let sources = sources();
+    // The first two mention removed files, and the template describes a generated project.
+    let exempt = ["CHANGELOG.md", "docs/UPGRADE.md", "src/cli/new/README.md"];
+    let mut found = Vec::new();
+    for source in sources.iter().filter(|s| s.has_extension(&["md"]) && !s.is_under(&exempt)) {
+        let prose = source.text.split("```").step_by(2);
+        let codes = prose.flat_map(|text| text.split('`').skip(1).step_by(2));
+        let stale = codes.filter(|code| is_stale_path(code, &sources));
+        found.extend(stale.map(|code| format!("{}: {code}", source.path)));
+    }
+    nothing_found("source paths in documents must exist", &found);
 }

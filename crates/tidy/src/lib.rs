@@ -24,6 +24,16 @@ impl Source {
         Path::new(&self.path).extension().is_some_and(|found| extensions.iter().any(|e| found == *e))
     }
 
+    fn is_under(&self, prefixes: &[&str]) -> bool {
+        prefixes.iter().any(|prefix| self.path.starts_with(prefix))
+    }
+
+    /// Returns the crate's directory if this is a Rust file in its `src/`. The root crate's is `.`.
+    fn crate_directory(&self) -> Option<&str> {
+        let directory = if self.is_under(&["src/"]) { "." } else { self.path.split_once("/src/")?.0 };
+        self.has_extension(&["rs"]).then_some(directory)
+    }
+
     /// The program without its unit tests: they may do what the program may not.
     fn program(&self) -> String {
         let mut program = String::new();
