@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use std::{process::ExitCode, time::Duration};
 use tollgate_client::http;
 use tollgate_config::{BackupDestination, S3Config};
-use tollgate_services::backup::{PointInTime, Progress, save, target};
+use tollgate_services::backup::{PointInTime, Progress, protocol::Request, save, target};
 use tollgate_sys::clock;
 
 /// Copy the state of a running node, consistent over all partitions, to a directory or an object store; only
@@ -68,7 +68,7 @@ impl Backup {
         http::get(&self.http.http, "/api/v1/health")?;
         let path =
             format!("/api/v1/admin/backup{}", if self.without_leader { "?without-leader" } else { "" });
-        let mut ask = |request: &tollgate_services::backup::protocol::Request| {
+        let mut ask = |request: &Request| {
             let request = serde_json::to_vec(request)?;
             let answer = http::post(&self.http.http, &path, &request)?;
             Ok(Box::new(answer) as Box<dyn std::io::Read>)

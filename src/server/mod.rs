@@ -23,6 +23,7 @@ use tokio::{
     runtime::Handle,
     sync::mpsc,
 };
+use tollgate_api_http::recovering;
 use tollgate_api_volt::SystemState;
 use tollgate_cluster::{
     consensus::{Actions, Consensus, FOUNDER, GROUP, MemberConfig},
@@ -72,6 +73,7 @@ use tollgate_schema::{fingerprint::LegacyCatalogs, ring::Ring};
 use tollgate_services::{
     backup::continuous::{BackupParts, BackupStatus, BackupThread},
     export::ExportedStreams,
+    rules::background,
     schema_registry::Schemas,
     status::{
         identity::NodeIdentity,
@@ -545,7 +547,7 @@ fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
 /// Has the HTTP port, and the log, say how far recovery is.
 async fn tell_recovery(http: &TcpListener, tls: Option<Arc<ServerTls>>, progress: Arc<RecoveryProgress>) {
     tokio::select! {
-        () = tollgate_api_http::recovering::serve(http, tls, progress.clone()) => {}
+        () = recovering::serve(http, tls, progress.clone()) => {}
         () = progress.log() => {}
     }
 }
@@ -605,7 +607,7 @@ fn start_net(
             if core.config.durability == Durability::Sync {
                 tokio::spawn(log_end::keep_current(core.config.data_dir.clone(), core.replication.clone()));
             }
-            let rules = tokio::spawn(tollgate_services::rules::background::run(services.rules.clone()));
+            let rules = tokio::spawn(background::run(services.rules.clone()));
             let tasks = tokio::spawn(tasks::run(tasks::Scheduler::new(&core, &services)));
             let watch = tokio::spawn(keep_up(core.clone(), services.status.process.clone(), duties.clone()));
             let relays = tokio::spawn(security::take_relays(core.clone(), services.clone(), front, relays));

@@ -19,6 +19,7 @@ use std::{
     },
     thread::{self, JoinHandle},
 };
+use tollgate_config::limits::{PEER_HANDSHAKES_MAX, RESUBMITTED_RUNTIME_MAX_MS};
 use tollgate_protocol::volt::invocation::Invocation;
 use tollgate_schema::{
     codec::{ParamWriter, TableHeader, TableWriter, status::Status},
@@ -181,7 +182,7 @@ fn a_long_request_is_not_resubmitted_when_the_leader_is_killed() {
     assert_not_resubmitted("Linger", "long-running", |leader| {
         let is_running = || http::get(leader.http, "/api/v1/health").unwrap().body.contains("Linger");
         wait::until(|| is_running().then_some(())).expect("the call runs");
-        wait::pause(std::time::Duration::from_millis(tollgate_config::limits::RESUBMITTED_RUNTIME_MAX_MS));
+        wait::pause(std::time::Duration::from_millis(RESUBMITTED_RUNTIME_MAX_MS));
         leader.kill();
     });
 }
@@ -219,6 +220,6 @@ fn silent_connections_do_not_block_the_peer_port() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
     let connect = |_| TcpStream::connect(cluster.peer_ports[leader]).unwrap();
-    let _silent: Vec<_> = (0..5 * tollgate_config::limits::PEER_HANDSHAKES_MAX).map(connect).collect();
+    let _silent: Vec<_> = (0..5 * PEER_HANDSHAKES_MAX).map(connect).collect();
     post(cluster.nodes[(leader + 1) % 3].http, "/api/v1/sql", r#"{"sql": "SELECT 1"}"#.to_string())();
 }

@@ -23,6 +23,7 @@ use tollgate_protocol::kafka::{
     },
     records::Compression,
 };
+use tollgate_sys::memory_pool::UNAUTHENTICATED_MEMORY_BYTES;
 
 /// Leaves between 64 and 150 MiB for requests.
 const SMALL_NODE: &str = "[limits]\nmemory_bytes = '300MiB'\n";
@@ -68,10 +69,7 @@ fn unauthenticated_bodies_share_a_small_allowance() {
     let _unfinished: Vec<_> = (0..40).map(|_| send(&server, "/api/v1/session", &padding, 1)).collect();
     wait::until(|| (metric(&server, "tollgate_request_memory_rejections_total") >= 30).then_some(()))
         .unwrap();
-    assert!(
-        metric(&server, "tollgate_request_memory_bytes")
-            < 2 * tollgate_sys::memory_pool::UNAUTHENTICATED_MEMORY_BYTES
-    );
+    assert!(metric(&server, "tollgate_request_memory_bytes") < 2 * UNAUTHENTICATED_MEMORY_BYTES);
 
     let login = r#"{"user": "clerk", "password": "pencil and paper"}"#;
     assert_eq!(http::post(server.http, "/api/v1/session", "application/json", login).unwrap().status, 200);

@@ -36,6 +36,7 @@ use tollgate_registry::Registry;
 use tollgate_schema::{
     codec::{frame, response::Response},
     ring::Ring,
+    value::Value,
 };
 
 pub(super) const PARTITIONS: u16 = 2;
@@ -65,7 +66,7 @@ impl ReplySink for Inbox {
             let response = Response::read(body).expect("a good response");
             let table = response.tables.iter().next().map(|t| t.expect("a table").to_values().expect("rows"));
             let answer = table.map(|rows| match rows[0][0] {
-                tollgate_schema::value::Value::BigInt(v) => v,
+                Value::BigInt(v) => v,
                 ref other => panic!("{other:?} is no scalar"),
             });
             replies.push((response.handle, response.status.code(), answer));

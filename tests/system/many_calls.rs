@@ -5,7 +5,7 @@ use expect_test::expect;
 use tollgate_client::CallResponse;
 use tollgate_protocol::volt::invocation::Invocation;
 use tollgate_schema::{
-    codec::{ParamWriter, TableHeader, TableWriter},
+    codec::{ParamWriter, TableHeader, TableWriter, response::Tables},
     types::{Type, VARCHAR_DEFAULT},
     value::Value,
 };
@@ -116,7 +116,7 @@ fn each_row_of_a_batch_call_is_a_call() {
     assert!(table.text(&table.rows[3], "STATUS_STRING").unwrap().contains("already has a row"));
     // The one table that the procedure answers, as a response has it.
     let Value::Varbinary(result) = &table.rows[0][2] else { panic!("{answer:?}") };
-    let tables = tollgate_schema::codec::response::Tables { count: 1, bytes: &result[2..] };
+    let tables = Tables { count: 1, bytes: &result[2..] };
     assert_eq!(result[..2], [0, 1]);
     let only = tables.iter().next().unwrap().unwrap();
     assert_eq!(only.to_values().unwrap(), [[Value::BigInt(1)]], "modified_tuples");

@@ -4,7 +4,8 @@ use super::{Server, render};
 use expect_test::expect;
 use tollgate_schema::{
     codec::{TableHeader, TableWriter},
-    types::Type,
+    ring::Ring,
+    types::{Type, VARCHAR_DEFAULT},
     value::Value,
 };
 
@@ -55,7 +56,7 @@ fn what_is_not_here_is_refused_with_the_reason() {
 fn cards(ids: &[i32]) -> Vec<u8> {
     let header = TableHeader::new([
         ("CARD_ID", Type::Integer),
-        ("NAME", tollgate_schema::types::VARCHAR_DEFAULT),
+        ("NAME", VARCHAR_DEFAULT),
         ("CENTS", Type::Integer),
         ("SINCE", Type::Timestamp),
     ]);
@@ -73,7 +74,7 @@ fn cards(ids: &[i32]) -> Vec<u8> {
 #[test]
 fn rows_are_loaded_only_where_they_belong() {
     let mut server = Server::start();
-    let ring = tollgate_schema::ring::Ring::new(4);
+    let ring = Ring::new(4);
     let home = ring.partition_of_int(1);
     let away = (2..).find(|&id| ring.partition_of_int(i64::from(id)) != home).expect("there is one");
     let mut load = |ids: &[i32], upsert: i8, table: &str| {

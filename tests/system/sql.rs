@@ -3,6 +3,7 @@
 use super::Server;
 use expect_test::{Expect, expect};
 use tollgate_schema::value::Value;
+use tollgate_sys::clock;
 
 #[expect(clippy::needless_pass_by_value, reason = "an expectation is written in place")]
 fn check(server: &mut Server, text: &str, expected: Expect) {
@@ -277,7 +278,7 @@ fn times_are_the_transaction_s() {
     let answer = server.call_texts("@AdHoc", &["SELECT since FROM cards"]);
     let Value::Timestamp(first) = answer.tables[0].rows[0][0] else { panic!("{answer:?}") };
     let day_us = 86_400_000_000;
-    assert!((tollgate_sys::clock::wall_us() - first).abs() < day_us, "{first}");
+    assert!((clock::wall_us() - first).abs() < day_us, "{first}");
     assert!(answer.tables[0].rows.iter().all(|row| row[0] == Value::Timestamp(first)));
 }
 

@@ -23,6 +23,7 @@ use std::{
 use tokio::sync::mpsc;
 use tollgate_cluster::disk::RealDisk;
 use tollgate_config::limits;
+use tollgate_node::calls::router::AdmissionError;
 use tollgate_services::backup::{continuous::BackupStatus, protocol::Request, source::Source};
 use tollgate_sys::threads::lower_priority;
 
@@ -67,7 +68,7 @@ pub(crate) async fn send(
     });
     let source = match opened.await {
         Ok(source) => source.map_err(|error| ApiError::internal(format!("{error:#}")))?,
-        Err(_) => return Err(tollgate_node::calls::router::AdmissionError::Stopping.into()),
+        Err(_) => return Err(AdmissionError::Stopping.into()),
     };
     let (sender, chunks) = mpsc::channel(limits::BACKUP_CHUNKS_WAITING_MAX);
     let work = move || {

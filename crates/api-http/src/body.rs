@@ -8,6 +8,7 @@ use axum::{
 use http_body_util::BodyExt;
 use std::time::Duration;
 use tollgate_config::limits;
+use tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX;
 
 /// Returns the declared length of a body, or the limit if it is chunked.
 pub(crate) fn length_max(body: &Body) -> usize {
@@ -17,7 +18,7 @@ pub(crate) fn length_max(body: &Body) -> usize {
 /// Reads the whole body, and reserves memory for it and for its decoded form.
 pub(crate) async fn read(body: Body) -> Result<Vec<u8>, ApiError> {
     let bytes = read_raw(body).await?;
-    if bytes.len() > tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX {
+    if bytes.len() > NETWORK_THREAD_BYTES_MAX {
         budget::offload_handler().await;
     }
     budget::reserve_request(decoded_bytes(&bytes))?;

@@ -20,7 +20,7 @@ use std::{
 };
 use tollgate_node::ports::{disconnect::Disconnect, port::ConnectionSlot};
 use tollgate_sys::{
-    memory_pool::{MemoryPool, OutOfMemory, Reservation},
+    memory_pool::{MemoryPool, OutOfMemory, Reservation, SMALL_REQUEST_BYTES_MAX},
     offload,
 };
 
@@ -73,7 +73,7 @@ impl Budget {
             return Ok(self.response.try_resize(total)?);
         }
         // A change is already committed, so its client must not be told to retry.
-        if total <= tollgate_sys::memory_pool::SMALL_REQUEST_BYTES_MAX {
+        if total <= SMALL_REQUEST_BYTES_MAX {
             self.response.force_resize(total);
             return Ok(());
         }

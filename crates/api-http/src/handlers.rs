@@ -19,7 +19,7 @@ use hyper_util::service::TowerToHyperService;
 use std::sync::Arc;
 use tollgate_node::{ports::client::ClientIdentity, security::Caller};
 use tollgate_rules::model::is_server_path;
-use tollgate_sys::clock;
+use tollgate_sys::{clock, memory_pool::GUARANTEED_REQUEST_BYTES};
 
 pub(crate) struct Handlers {
     context: Arc<HttpContext>,
@@ -64,7 +64,7 @@ impl Handlers {
         let (head, body) = request.into_parts();
         if self.context.security.is_open() {
             budget::set_authenticated();
-        } else if body::length_max(&body) > tollgate_sys::memory_pool::GUARANTEED_REQUEST_BYTES / 2 {
+        } else if body::length_max(&body) > GUARANTEED_REQUEST_BYTES / 2 {
             let _ = self.caller(Requirement::Nobody, &head.headers, voucher).await;
         }
         Request::from_parts(head, body)

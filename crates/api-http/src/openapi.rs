@@ -3,6 +3,7 @@
 
 use crate::{error::ApiError, parameters::may_be_left_out, sql::MEDIA_TYPES};
 use serde_json::{Map, Value as Json, json};
+use tollgate_config::limits::IDENTITY_BYTES_MAX;
 use tollgate_procedures::{Kind, Procedure, parameter::Parameter};
 use tollgate_registry::Registry;
 use tollgate_schema::types::Type;
@@ -134,7 +135,7 @@ fn call(procedure: &Procedure) -> Json {
             "name": "Idempotency-Key",
             "in": "header",
             "description": "The call is done once; a repetition gets the stored answer",
-            "schema": { "type": "string", "minLength": 1, "maxLength": tollgate_config::limits::IDENTITY_BYTES_MAX },
+            "schema": { "type": "string", "minLength": 1, "maxLength": IDENTITY_BYTES_MAX },
         }));
     }
     if procedure.kind == Kind::Directed {

@@ -9,7 +9,7 @@ use tollgate_config::limits;
 use tollgate_node::calls::{CallError, system};
 use tollgate_procedures::builtin::logs::{KeptBatch, LogReplace};
 use tollgate_protocol::kafka::records::{Batch, Batches, Compression, Record, Retained, retain};
-use tollgate_sys::offload;
+use tollgate_sys::offload::{self, NETWORK_THREAD_BYTES_MAX};
 
 /// Read at a time.
 const READ_BYTES: usize = 1 << 20;
@@ -26,7 +26,7 @@ impl StoredBatch {
     /// Returns whether reading the records may take too long for the network thread.
     fn is_expensive(&self) -> bool {
         self.batch.head.compression() != Ok(Compression::None)
-            || self.batch.bytes.len() > tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX
+            || self.batch.bytes.len() > NETWORK_THREAD_BYTES_MAX
     }
 
     fn next_offset(&self) -> i64 {

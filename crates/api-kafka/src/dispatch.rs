@@ -26,7 +26,10 @@ use tollgate_protocol::kafka::messages::{
     sync_group::SyncGroupResponse,
     write_response,
 };
-use tollgate_sys::{memory_pool::Reservation, offload};
+use tollgate_sys::{
+    memory_pool::Reservation,
+    offload::{self, NETWORK_THREAD_BYTES_MAX},
+};
 
 /// One connection's own.
 pub(crate) struct Session {
@@ -119,10 +122,8 @@ async fn decode(api: ApiKey, body: &Reader, memory: &mut Reservation) -> io::Res
     // Record batches are sliced out of the frame, not copied.
     let (inline_bytes, element_bytes) = match api {
         ApiKey::Produce => (limits::KAFKA_INLINE_PLAIN_BYTES_MAX, 512),
-        ApiKey::DescribeConfigs | ApiKey::CreateTopics => {
-            (tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX, 4096)
-        }
-        _ => (tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX, 512),
+        ApiKey::DescribeConfigs | ApiKey::CreateTopics => (NETWORK_THREAD_BYTES_MAX, 4096),
+        _ => (NETWORK_THREAD_BYTES_MAX, 512),
     };
     let (is_long, frame_bytes) = (body.left() > inline_bytes, memory.bytes());
     loop {
@@ -135,7 +136,7 @@ async fn decode(api: ApiKey, body: &Reader, memory: &mut Reservation) -> io::Res
         let needed = frame_bytes + 2 * reader.string_bytes() + element_bytes * reader.elements();
         if memory.try_resize(needed).is_ok() {
             let is_large = reader.elements() > limits::KAFKA_INLINE_ELEMENTS_MAX
-                || reader.string_bytes() > tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX;
+                || reader.string_bytes() > NETWORK_THREAD_BYTES_MAX;
             return Ok((request, is_large));
         }
         // Waits without holding memory that is not reserved.

@@ -32,6 +32,7 @@ use tollgate_rules::{
     },
     model::Format,
 };
+use tollgate_sys::{clock, offload::NETWORK_THREAD_BYTES_MAX};
 
 /// Records that a refusal names.
 const NAMED_MAX: usize = 100;
@@ -187,7 +188,7 @@ impl Inbound<'_> {
         let mut records = self.records.clone();
         for number in first.. {
             if number % limits::KAFKA_RECORDS_A_TURN == 0
-                || batches.unreserved_bytes > tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX
+                || batches.unreserved_bytes > NETWORK_THREAD_BYTES_MAX
             {
                 batches.reserve(budget).await?;
                 tokio::task::yield_now().await;
@@ -319,7 +320,7 @@ impl<'a> RecordReader<'a> {
             Some(door) => {
                 let message =
                     door.format.read(value.unwrap_or_default(), &door.inputs, &policy.event.parameters);
-                message.map_err(decode_error)?.events_for(policy, token_key, tollgate_sys::clock::wall_us())
+                message.map_err(decode_error)?.events_for(policy, token_key, clock::wall_us())
             }
             None => {
                 let mut set = Vec::new();

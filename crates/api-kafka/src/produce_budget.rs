@@ -8,7 +8,7 @@ use tollgate_protocol::kafka::{
 };
 use tollgate_sys::{
     memory_pool::{OutOfMemory, Reservation},
-    offload,
+    offload::{self, NETWORK_THREAD_BYTES_MAX},
 };
 
 /// The memory and the decompression allowance of one request.
@@ -59,9 +59,7 @@ impl ProduceBudget {
             self.reserve(retained - reserved).await?;
             records = batch.records(limit);
         }
-        if before / tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX
-            != self.decompressed_bytes / tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX
-        {
+        if before / NETWORK_THREAD_BYTES_MAX != self.decompressed_bytes / NETWORK_THREAD_BYTES_MAX {
             tokio::task::yield_now().await;
         }
         Ok(records?)

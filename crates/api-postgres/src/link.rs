@@ -18,7 +18,10 @@ use tollgate_node::{
     },
     security::Caller,
 };
-use tollgate_sys::{memory_pool::Reservation, tls::Stream};
+use tollgate_sys::{
+    memory_pool::{GUARANTEED_REQUEST_BYTES, Reservation},
+    tls::Stream,
+};
 
 /// Replies are written when so many wait. Between two writes the net thread serves others, so this is also
 /// how much of a long answer is encoded in one go.
@@ -59,7 +62,7 @@ impl Link {
             Err(error) => return Err(self.refuse(error).await),
         };
         // A length that is only claimed takes no memory from others.
-        let (mut body, first) = (Vec::new(), bytes.min(tollgate_sys::memory_pool::GUARANTEED_REQUEST_BYTES));
+        let (mut body, first) = (Vec::new(), bytes.min(GUARANTEED_REQUEST_BYTES));
         if (&mut self.stream).take(first as u64).read_to_end(&mut body).await? < first {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

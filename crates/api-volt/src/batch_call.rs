@@ -34,7 +34,7 @@ use tollgate_protocol::volt::invocation::Invocation;
 use tollgate_registry::registry::ProcedureId;
 use tollgate_schema::{
     codec::{
-        ParamReader, ParamWriter, RawParam, TableHeader, TableReader, TableWriter,
+        ParamReader, ParamWriter, RawParam, RowReader, TableHeader, TableReader, TableWriter,
         frame::{self, Frame},
         response::{self, Response, Tables},
         status::Status,
@@ -115,7 +115,7 @@ fn parameter_sets(params: &[u8]) -> Result<Vec<Vec<u8>>, String> {
         return Err(format!("a batch call has at most {max} rows, this one has {rows}"));
     }
     let set = |row: Result<_, _>| -> Result<Vec<u8>, String> {
-        let row: tollgate_schema::codec::RowReader<'_> = row.map_err(|error| malformed(&error))?;
+        let row: RowReader<'_> = row.map_err(|error| malformed(&error))?;
         let mut bytes = Vec::new();
         let mut writer = ParamWriter::new(&mut bytes);
         for value in row.to_values().map_err(|error| malformed(&error))? {

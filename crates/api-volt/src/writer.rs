@@ -25,7 +25,7 @@ use tollgate_schema::codec::response::{self, Tables};
 use tollgate_services::{sql::Cancellation, status::connections::ConnectionMetrics};
 use tollgate_sys::{
     clock,
-    memory_pool::{OutOfMemory, Reservation},
+    memory_pool::{GUARANTEED_REQUEST_BYTES, OutOfMemory, Reservation},
     tls::WriteHalf,
 };
 
@@ -116,8 +116,7 @@ impl ConnectionSink {
         let unsent_bytes = self.memory.lock().unsent_bytes;
         self.waiting_calls() > limits::CONNECTION_CALLS_MAX
             || unsent_bytes > limits::CONNECTION_REPLY_BYTES_MAX
-            || unsent_bytes > tollgate_sys::memory_pool::GUARANTEED_REQUEST_BYTES
-                && self.context.memory_pool.is_exhausted()
+            || unsent_bytes > GUARANTEED_REQUEST_BYTES && self.context.memory_pool.is_exhausted()
     }
 
     /// Reserves memory for a large reply before its call commits.

@@ -2,7 +2,7 @@
 //! machine.
 
 pub use tollgate_engine::limits::*;
-use tollgate_sys::memory_pool::REQUEST_MEMORY_BYTES_MIN;
+use tollgate_sys::{crash::SOCKETS_MAX, memory_pool::REQUEST_MEMORY_BYTES_MIN};
 
 /// Maximum size of a VoltDB login request or response.
 pub const VOLT_LOGIN_BYTES_MAX: usize = 4096;
@@ -360,5 +360,5 @@ const _: () = assert!(FRAME_BYTES_MAX < 22 << 24 && KAFKA_FRAME_BYTES_MAX <= FRA
 const _: () = assert!(HTTP_BODY_BYTES_MAX <= FRAME_BYTES_MAX);
 const _: () = assert!(CONNECTION_REPLY_BYTES_MAX < FRAME_BYTES_MAX);
 const _: () = assert!(FRAME_BYTES_MAX <= REQUEST_MEMORY_BYTES_MIN, "or the largest never fits");
-const _: () = assert!(PEER_CONNECTIONS_MAX <= tollgate_sys::crash::SOCKETS_MAX);
+const _: () = assert!(PEER_CONNECTIONS_MAX <= SOCKETS_MAX);
 const _: () = assert!(ROUNDS_IN_FLIGHT_MAX >= 2, "or the executor idles while the disk syncs");

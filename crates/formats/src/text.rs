@@ -3,7 +3,7 @@
 use std::io::Write;
 use tollgate_schema::{
     timestamp::{self, MICROS_PER_DAY, MICROS_PER_SECOND},
-    value::{Decimal, Value},
+    value::{Decimal, Value, decimal::DECIMAL_ONE},
 };
 
 /// Bytes of `yyyy-MM-dd HH:mm:ss.ffffff`.
@@ -76,7 +76,7 @@ pub(crate) fn put_timestamp(micros: i64, out: &mut Vec<u8>) {
 
 /// With all twelve places.
 pub(crate) fn put_decimal(number: Decimal, out: &mut Vec<u8>) {
-    const ONE: u64 = tollgate_schema::value::decimal::DECIMAL_ONE as u64;
+    const ONE: u64 = DECIMAL_ONE as u64;
     match u64::try_from(number.0.unsigned_abs()) {
         // Sixty-four bits divide much faster than twice as many.
         Ok(magnitude) => {

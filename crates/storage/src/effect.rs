@@ -9,6 +9,7 @@ use thiserror::Error;
 use tollgate_schema::{
     catalog::TableId,
     row::{ImageError, RowRef},
+    short_copy,
 };
 
 const PUT: u8 = 1;
@@ -145,7 +146,7 @@ impl Effect<'_> {
         push_head(self, out);
         match *self {
             Effect::Put { row, .. } | Effect::DeleteEqual { row, .. } => push_row(row, out),
-            Effect::PutFixed { fixed, .. } => tollgate_schema::short_copy::append(out, fixed),
+            Effect::PutFixed { fixed, .. } => short_copy::append(out, fixed),
             Effect::Delete { key, .. } => out.extend_from_slice(key),
             Effect::Append { timestamp_us, row, .. } => {
                 out.extend_from_slice(&timestamp_us.to_le_bytes());
@@ -158,9 +159,9 @@ impl Effect<'_> {
 
 #[inline(always)]
 fn push_row(row: RowRef<'_>, out: &mut Vec<u8>) {
-    tollgate_schema::short_copy::append(out, row.fixed);
+    short_copy::append(out, row.fixed);
     if !row.tail.is_empty() {
-        tollgate_schema::short_copy::append(out, row.tail);
+        short_copy::append(out, row.tail);
     }
 }
 

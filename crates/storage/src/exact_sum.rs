@@ -5,6 +5,7 @@
 //! 2^-1074, the smallest double. Only reading it in its column's type can fail.
 
 use tollgate_schema::{
+    row::RowRef,
     types::Type,
     value::{NULL_BIGINT, NULL_FLOAT},
 };
@@ -47,7 +48,7 @@ pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], take_back: bo
         }
         _ => {
             let width = column_type.fixed_width().expect("only numbers are summed up");
-            let value = tollgate_schema::row::RowRef { fixed: value, tail: &[] }.integer(0, width);
+            let value = RowRef { fixed: value, tail: &[] }.integer(0, width);
             add_shifted(sum, u128::from(value.unsigned_abs()), 0, (value < 0) != take_back);
         }
     }

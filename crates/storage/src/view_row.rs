@@ -7,7 +7,7 @@ use crate::{
     values::{COUNT_MAX, Values},
     view_plan::{AggregateKind, AggregatePlan, COUNT_BYTES, ViewPlan, is_null},
 };
-use tollgate_schema::row::{RowBuf, RowRef, Slot};
+use tollgate_schema::row::{RowBuf, RowRef, Slot, TAIL_NULL};
 
 /// How MIN and MAX are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,7 +232,7 @@ fn tail_values(mut tail: &[u8]) -> usize {
     let mut count = 0;
     while let Some((length, rest)) = tail.split_first_chunk() {
         let length = u32::from_le_bytes(*length);
-        tail = if length == tollgate_schema::row::TAIL_NULL { rest } else { &rest[length as usize..] };
+        tail = if length == TAIL_NULL { rest } else { &rest[length as usize..] };
         count += 1;
     }
     count

@@ -25,8 +25,7 @@ pub mod topics;
 
 use crate::procedure::Procedure;
 
-pub use system_tables::{FIRST_TABLES, SESSIONS, catalog, has_tables};
-pub use system_tables::{numbers_in, tables};
+pub use system_tables::{FIRST_TABLES, SESSIONS, catalog, has_tables, numbers_in, tables};
 
 /// Every procedure that is declared in the modules above.
 pub fn procedures() -> Vec<Procedure> {

@@ -18,6 +18,7 @@ use tollgate_engine::{
     forwarding::Receipt,
     round::{self, RoundWriter},
 };
+use tollgate_node::peers;
 
 pub(super) const BLOCK: Decoder = Decoder {
     name: "block",
@@ -97,7 +98,7 @@ pub(super) const PEER_FRAME: Decoder = Decoder {
 
 pub(super) const PEER_GREETING: Decoder = Decoder {
     name: "peer_greeting",
-    target: |bytes| said(tollgate_node::peers::read_first_message(bytes)),
+    target: |bytes| said(peers::read_first_message(bytes)),
     seeds: || {
         let port = json!({ "host": "::1", "port": 3021 });
         let retention = json!({ "stream_rows": 1, "sessions_us": 2, "exports": [] });

@@ -8,7 +8,7 @@ use tollgate_formats::fuzz;
 use tollgate_node::security::sasl::{Exchange, NONCE_BYTES, Step, testing::OneUser};
 use tollgate_protocol::kafka::{
     groups::{Config, Effect, Groups, Identity, JoinGroup, SyncGroup},
-    messages::{Out, Request, read_any, read_head, seeds},
+    messages::{Out, Reader, Request, RequestHead, read_any, read_head, seeds},
     records::{BatchWriter, Batches, Compression, NewRecord, RecordsError},
 };
 
@@ -93,9 +93,9 @@ fn request(frame: &[u8]) -> String {
     ACCEPTED.to_string()
 }
 
-fn read_body(head: &tollgate_protocol::kafka::messages::RequestHead, body: Vec<u8>) -> Request {
+fn read_body(head: &RequestHead, body: Vec<u8>) -> Request {
     let flexible = head.api.is_flexible(head.version);
-    let mut reader = tollgate_protocol::kafka::messages::Reader::new(body.into(), head.version, flexible);
+    let mut reader = Reader::new(body.into(), head.version, flexible);
     Request::read(head.api, &mut reader).expect("our own bytes are a request")
 }
 

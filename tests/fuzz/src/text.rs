@@ -10,7 +10,7 @@ use tollgate_loadgen::replay::{locations::Locations, survey::Survey, tap};
 use tollgate_schema::{
     catalog::Catalog,
     codec::ParamReader,
-    ddl,
+    ddl, expression,
     types::Type,
     value::{Value, convert},
 };
@@ -89,7 +89,7 @@ pub(super) const DDL: Decoder = Decoder {
     target: |bytes| match ddl::parse(&text(bytes)) {
         Ok(catalog) => {
             let rendered = ddl::render(&catalog);
-            drop(tollgate_schema::expression::check_row_cost(&Catalog::default(), &catalog));
+            drop(expression::check_row_cost(&Catalog::default(), &catalog));
             Store::new(Arc::new(catalog));
             said(ddl::parse(&rendered).map_err(|error| panic!("{error} in {rendered}")))
         }

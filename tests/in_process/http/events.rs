@@ -3,6 +3,7 @@
 use super::{Answer, Client, Server};
 use serde_json::json;
 use std::net::Shutdown;
+use tollgate_rules::bundled::PAYMENTS;
 
 const HEALTH: &str = "GET /api/v1/health HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
@@ -60,7 +61,7 @@ fn an_answer_that_was_kept_for_its_key_outlives_its_members() {
     let renamed = |(name, text): &(&'static str, &str)| {
         (*name, text.replace("reasons = \"decision", "why = \"decision"))
     };
-    let files = serde_json::Value::from_iter(tollgate_rules::bundled::PAYMENTS.iter().map(renamed));
+    let files = serde_json::Value::from_iter(PAYMENTS.iter().map(renamed));
     assert_eq!(server.post("/api/v1/packs/payments", &json!({ "files": files }).to_string()).status, 200);
     let again = ask(&mut server.connect(), &keyed);
     assert_eq!([&first, &again].map(|answer| answer.header("idempotent-replayed")), [None, Some("true")]);

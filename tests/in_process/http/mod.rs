@@ -26,6 +26,7 @@ use tollgate_procedures::{
     transaction::{Decision, Outcome},
 };
 use tollgate_registry::Registry;
+use tollgate_rules::bundled::PAYMENTS;
 use tollgate_schema::{codec::TableHeader, types::Type, value::Value};
 use tollgate_storage::{dynamic, typed::Access};
 
@@ -130,7 +131,7 @@ impl Server {
 
     fn with_payments(directory: &Path) -> Server {
         let server = Server::start(directory);
-        let files = Json::from_iter(tollgate_rules::bundled::PAYMENTS.iter().copied());
+        let files = Json::from_iter(PAYMENTS.iter().copied());
         assert_eq!(server.post("/api/v1/packs/payments", &format!(r#"{{"files":{files}}}"#)).status, 200);
         server
     }

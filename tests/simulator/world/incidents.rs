@@ -2,6 +2,7 @@
 
 use super::{Event, KEYS, Operation, World};
 use rand::Rng;
+use tollgate_cluster::planted_bug::PlantedBug;
 
 impl World {
     pub(super) fn incident(&mut self) {
@@ -49,7 +50,7 @@ impl World {
         let lost = self.members[member].id;
         self.crash(member);
         self.report.wiped += 1;
-        if tollgate_cluster::planted_bug::PlantedBug::VoteAfterWipe.is_planted() {
+        if PlantedBug::VoteAfterWipe.is_planted() {
             return self.members[member].wipe(lost);
         }
         self.members[member].wipe(100 + self.report.wiped);

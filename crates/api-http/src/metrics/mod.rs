@@ -12,7 +12,9 @@ use axum::{
 };
 use exposition::{Exposition, Family};
 use std::sync::Arc;
-use tollgate_node::{peers::report::ClusterReport, runtime::status_board::PartitionRole};
+use tollgate_node::{
+    peers::report::ClusterReport, runtime::status_board::PartitionRole, security::SecurityStatus,
+};
 use tollgate_services::{
     backup::continuous::BackupStatus,
     export::stats::{ExportState, PartitionExportStatus},
@@ -78,7 +80,7 @@ fn text(status: &NodeStatus, lags: &ConsumerLag) -> String {
     out.into_text()
 }
 
-fn security(out: &mut Exposition, status: &tollgate_node::security::SecurityStatus) {
+fn security(out: &mut Exposition, status: &SecurityStatus) {
     out.gauge("tollgate_login_required", "0 while the node has no user, and everybody may do everything.")
         .value(u8::from(status.login_required));
     out.counter("tollgate_logins_refused_total", "Logins that were refused, and requests without one.")

@@ -13,6 +13,7 @@ use crate::{
 };
 use std::sync::Arc;
 use tollgate_registry::privileges::Permission;
+use tollgate_schema::types::VALUE_BYTES_MAX;
 use tollgate_services::status::storage::TableStatus;
 use tollgate_sql::{Column, Datum, Function, SqlError, SqlType, TableFunction};
 
@@ -277,7 +278,7 @@ fn format(pattern: &str, values: &[Datum]) -> Outcome {
                 return Err(SqlError::value(format!("format knows %s, %I, %L and %%, not %{other}")));
             }
         }
-        if text.len() > tollgate_schema::types::VALUE_BYTES_MAX as usize {
+        if text.len() > VALUE_BYTES_MAX as usize {
             return Err(SqlError::value("the text of format is too long"));
         }
     }
@@ -285,7 +286,7 @@ fn format(pattern: &str, values: &[Datum]) -> Outcome {
 }
 
 fn json_object(arguments: &[Datum]) -> Outcome {
-    let limit = tollgate_schema::types::VALUE_BYTES_MAX as usize;
+    let limit = VALUE_BYTES_MAX as usize;
     if arguments.iter().map(Datum::bytes).sum::<usize>() > limit {
         return Err(SqlError::value(format!("the arguments of json_build_object exceed {limit} bytes")));
     }

@@ -11,7 +11,10 @@ use crate::{
 };
 use std::{sync::Arc, vec};
 use tollgate_sql::{Column, Datum, ResultSet};
-use tollgate_sys::{memory_pool::Reservation, offload};
+use tollgate_sys::{
+    memory_pool::Reservation,
+    offload::{self, NETWORK_THREAD_BYTES_MAX},
+};
 
 /// So many rows take longer to free than the net thread should be away from its sockets.
 const ROWS_FREED_ELSEWHERE: usize = 10_000;
@@ -41,7 +44,7 @@ async fn send_row(
     encode: impl FnOnce(&mut Vec<u8>),
 ) -> Outcome {
     let bytes: usize = row.iter().map(Datum::bytes).sum();
-    if bytes <= tollgate_sys::offload::NETWORK_THREAD_BYTES_MAX {
+    if bytes <= NETWORK_THREAD_BYTES_MAX {
         link.replies.message(kind, encode);
     } else {
         // Escaping can double a value, and the buffer grows by doubling.

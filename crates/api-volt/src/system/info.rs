@@ -8,7 +8,7 @@ use crate::{
 use std::net::{IpAddr, SocketAddr};
 use tollgate_config::Config;
 use tollgate_node::peers::profile::Profile;
-use tollgate_procedures::{Kind, procedure::Procedure};
+use tollgate_procedures::{Kind, parameter::Parameter, procedure::Procedure};
 use tollgate_registry::Registry;
 use tollgate_services::status::{
     identity::{NodeIdentity, host_id},
@@ -110,11 +110,7 @@ fn procedure_info(procedure: &Procedure) -> ProcedureInfo {
         // To clients it is the same: any node will do.
         Kind::Anywhere | Kind::Multi => Routing::Everywhere,
     };
-    let param = |p: &tollgate_procedures::parameter::Parameter| ParamInfo {
-        name: p.name.clone(),
-        param_type: p.column_type,
-        array: false,
-    };
+    let param = |p: &Parameter| ParamInfo { name: p.name.clone(), param_type: p.column_type, array: false };
     ProcedureInfo {
         name: procedure.name.clone(),
         read_only: procedure.read_only,

@@ -2,7 +2,7 @@
 
 use tollgate_schema::{
     codec::{RowWriter, TableHeader, TableWriter, code, response::Tables},
-    types::{Type, VARCHAR_DEFAULT},
+    types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
     value::Value,
 };
 
@@ -13,7 +13,7 @@ pub(super) const INTEGER: Type = Type::Integer;
 pub(super) const BIGINT: Type = Type::BigInt;
 pub(super) const FLOAT: Type = Type::Float;
 pub(super) const STRING: Type = VARCHAR_DEFAULT;
-pub(super) const BINARY: Type = Type::Varbinary { max: tollgate_schema::types::VALUE_BYTES_MAX };
+pub(super) const BINARY: Type = Type::Varbinary { max: VALUE_BYTES_MAX };
 
 pub(super) type Column = (&'static str, Type);
 

@@ -9,7 +9,7 @@ use crate::{
     scalar::{Kind, Scalar},
     syntax::{Name, Operator, Span, Syntax, SyntaxKind},
 };
-use tollgate_schema::suggest::did_you_mean;
+use tollgate_schema::{row::Slot, suggest::did_you_mean};
 
 /// Rows of a history, or what they were mapped to, before anything is computed of them.
 #[derive(Clone, Debug)]
@@ -223,7 +223,7 @@ impl Checker<'_> {
         let described = &self.names.entities[rows.entity].histories[rows.history];
         let table = self.names.catalog.table(described.table);
         let time_offset = match table.layout.slots.get(described.time) {
-            Some(tollgate_schema::row::Slot::Fixed { offset }) => *offset,
+            Some(Slot::Fixed { offset }) => *offset,
             _ => return Err(self.error(span, format!("{} has no time column", described.name))),
         };
         let aggregate = Aggregate {

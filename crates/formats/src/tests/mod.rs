@@ -8,7 +8,7 @@ use crate::{DecodeError, Decoder, Options};
 use rand::{Rng, rngs::SmallRng};
 use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::{
-    catalog::TableDef,
+    catalog::{ColumnDef, TableDef},
     codec::ParamReader,
     ddl,
     record::encode_row,
@@ -27,7 +27,7 @@ pub(crate) fn table(ddl_text: &str) -> TableDef {
 
 /// One parameter for each column.
 pub(crate) fn parameters_of(table: &TableDef) -> Vec<Parameter> {
-    let parameter = |column: &tollgate_schema::catalog::ColumnDef| Parameter {
+    let parameter = |column: &ColumnDef| Parameter {
         name: column.name.to_ascii_lowercase(),
         column_type: column.column_type,
         nullable: column.nullable,
@@ -143,7 +143,7 @@ pub(crate) fn any_value(random: &mut SmallRng, column_type: Type) -> Value {
 }
 
 pub(crate) fn any_row(random: &mut SmallRng, table: &TableDef) -> Vec<Value> {
-    let mut value = |column: &tollgate_schema::catalog::ColumnDef| {
+    let mut value = |column: &ColumnDef| {
         if column.nullable && random.random_range(0..4) == 0 {
             return Value::Null;
         }

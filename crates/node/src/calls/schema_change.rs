@@ -32,7 +32,7 @@ use tollgate_registry::{
     schema_change::{GIVEN_AT_START, PreparationStep, Replaced, SchemaChange, SchemaChangeError},
     seed_rows,
 };
-use tollgate_rules::{CompiledCatalog, deploy::change_warnings};
+use tollgate_rules::{CompiledCatalog, deploy::change_warnings, formats::tokens};
 use tollgate_schema::{catalog::Catalog, ddl, ring::Ring};
 use tollgate_storage::{RowCounts, Store};
 use tollgate_sys::{
@@ -51,7 +51,7 @@ pub trait SchemaDependent: Send + Sync {
 /// The router has the key that a pack's tokens need.
 impl SchemaDependent for CallRouter {
     fn check(&self, registry: &Registry) -> Result<(), String> {
-        tollgate_rules::formats::tokens::check(&registry.decision_policies(), self.token_key())
+        tokens::check(&registry.decision_policies(), self.token_key())
     }
 
     fn follow(&self, _: &Registry) {}

@@ -7,7 +7,7 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant},
 };
-use tollgate_sys::{clock, logging};
+use tollgate_sys::{clock, crash, logging};
 
 /// The process's exit code then.
 const EXIT_FATAL: i32 = 70;
@@ -29,7 +29,7 @@ pub(super) struct ExitOnPanic;
 
 impl Drop for ExitOnPanic {
     fn drop(&mut self) {
-        tollgate_sys::crash::notify();
+        crash::notify();
         tracing::error!("a thread that the data depends on panicked; the server ends");
         logging::exit(EXIT_FATAL);
     }

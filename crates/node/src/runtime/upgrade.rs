@@ -17,7 +17,7 @@ use tollgate_cluster::{
     },
     replica::Position,
 };
-use tollgate_engine::{call::PartitionId, partition::PositionedSnapshot};
+use tollgate_engine::{call::PartitionId, partition::PositionedSnapshot, round::RoundError};
 use tollgate_sys::clock;
 
 /// Opens a node's log, of either layout.
@@ -77,10 +77,7 @@ fn upgrade(mut log: OpenedLog, recovery: &Recovery<'_>) -> Result<()> {
     let numbers = log.groups();
     ensure!(
         numbers.iter().copied().eq(0..u32::from(recovery.partitions)),
-        tollgate_engine::round::RoundError::Partitions {
-            found: numbers.len() as u16,
-            expected: recovery.partitions
-        }
+        RoundError::Partitions { found: numbers.len() as u16, expected: recovery.partitions }
     );
     let groups: Vec<RecoveredGroup> = numbers.iter().map(|&number| log.take_group(number)).collect();
     let start = LogStart {

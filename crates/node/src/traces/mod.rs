@@ -9,8 +9,7 @@
 
 mod span;
 
-pub use span::Parent;
-pub use span::{Attribute, Span, SpanKind};
+pub use span::{Attribute, Parent, Span, SpanKind};
 
 use anyhow::{Context, Result};
 use crossbeam::channel::{Receiver, Sender, bounded};

@@ -1,7 +1,7 @@
 //! The first exchange on a connection: who calls, and which node answers.
 
 use sha2::{Digest as _, Sha256};
-use tollgate_schema::codec::{Cursor, frame, value};
+use tollgate_schema::codec::{CodecError, Cursor, frame, value};
 
 /// The service that ordinary clients ask for.
 const SERVICE_DATABASE: &str = "database";
@@ -136,7 +136,7 @@ impl<'a> LoginReply<'a> {
                 build: cursor.nullable_str("build")?.unwrap_or(""),
             })
         })();
-        reply.map_err(|_: tollgate_schema::codec::CodecError| LoginFailure::Malformed)
+        reply.map_err(|_: CodecError| LoginFailure::Malformed)
     }
 }
 

@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, path::Path};
 use tollgate_cel::models::model_text;
 use tollgate_registry::{Registry, registry::check_pack, testing::Database};
 use tollgate_rules::{
-    casework::{decisions::KeptRuleset, explanation},
-    compile::costs,
+    casework::{decisions::KeptRuleset, explanation, masking},
+    compile::{costs, pack_schema},
     runtime::stored_decision::StoredDecision,
 };
 use tollgate_schema::{catalog::PackDef, ddl, value::Value};
@@ -76,7 +76,7 @@ fn pay(database: &mut Database, customer: i64, [cents, _, drift, abroad]: [Optio
 
 /// Every decision, the oldest first, explained by that version of the pack.
 fn explanations(database: &Database, pack: &PackDef) -> Vec<Json> {
-    let ddl = ddl::render(&tollgate_rules::compile::pack_schema::declare(pack).unwrap().0);
+    let ddl = ddl::render(&pack_schema::declare(pack).unwrap().0);
     let rows = database.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let mut decisions: Vec<_> = rows.iter().map(|bytes| StoredDecision::read(bytes).unwrap()).collect();
     decisions.sort_by_key(|decision| decision.decided_us);
@@ -143,7 +143,7 @@ fn a_personal_input_is_masked() {
     // Without the rules at hand, nothing says which input is harmless.
     for (registry, size) in [(registry.over(registry.catalog().clone()), "0"), (Registry::new(), "****")] {
         let mut explained = explanations(&database, &pack).remove(0);
-        assert!(tollgate_rules::casework::masking::mask(registry.mask_context(), &[], &mut explained));
+        assert!(masking::mask(registry.mask_context(), &[], &mut explained));
         let inputs = &explained["models"][0]["inputs"];
         assert_eq!([&inputs[0], &inputs[1]], [&json!(["cents", "****"]), &json!(["past.size()", size])]);
     }

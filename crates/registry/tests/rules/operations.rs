@@ -9,9 +9,9 @@ use tollgate_registry::{Registry, registry::check_pack, schema_change::SchemaCha
 use tollgate_rules::{
     PolicyName,
     analysis::{HistorySnapshot, Progress, backtest::Backtest, report},
-    casework::{links::LinksFind, reviews::ReviewWork},
+    casework::{explanation, links::LinksFind, reviews::ReviewWork},
     compile::shadow,
-    deploy::change_warnings,
+    deploy::{change_warnings, diff},
     model::{Guard, ReviewState},
     runtime::{
         guards::{self, GuardMonitor},
@@ -523,9 +523,7 @@ fn an_explanation_says_what_the_rules_wrote() {
         let kept = system_tables::decision_in(&policy.event, &policy.sources, partition.store(), &id)
             .unwrap()
             .unwrap();
-        tollgate_rules::casework::explanation::explain(&id, &kept.decision, &policy)
-            .remove("remarks")
-            .unwrap_or_default()
+        explanation::explain(&id, &kept.decision, &policy).remove("remarks").unwrap_or_default()
     };
     let later = "Rules that run after the decision are not shown here: crowded_device, gave_up.";
     assert_eq!(
@@ -702,11 +700,6 @@ fn a_mistyped_verdict_of_fraud_is_refused() {
 fn the_difference_of_two_models_is_short() {
     let [before, after] = ["A", "B"]
         .map(|letter| PackDef { name: "p".into(), files: vec![("m.onnx".into(), letter.repeat(9_000))] });
-    assert_eq!(tollgate_rules::deploy::diff::between(&before, &before), []);
-    assert!(
-        tollgate_rules::deploy::diff::between(&before, &after)[0]
-            .after
-            .as_ref()
-            .is_some_and(|text| text.len() < 99)
-    );
+    assert_eq!(diff::between(&before, &before), []);
+    assert!(diff::between(&before, &after)[0].after.as_ref().is_some_and(|text| text.len() < 99));
 }

@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read};
+use tollgate_cluster::log;
 
 /// Of the offer and all behind it.
 pub const VERSION: u32 = 1;
@@ -21,7 +22,7 @@ pub struct FileState {
 impl FileState {
     /// Of the log; all others are snapshots.
     pub fn is_segment(&self) -> bool {
-        tollgate_cluster::log::segment_of_file(&self.name).is_some()
+        log::segment_of_file(&self.name).is_some()
     }
 }
 

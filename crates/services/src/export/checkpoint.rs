@@ -13,7 +13,7 @@ use rdkafka::{
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use tollgate_sys::stop::StopSignal;
+use tollgate_sys::{clock, stop::StopSignal};
 
 impl ConsumerContext for DeliveryContext {}
 
@@ -59,7 +59,7 @@ pub(super) fn read(
     let written = end(&consumer(config, "read_uncommitted")?)?;
     let consumer = consumer(config, "read_committed")?;
     while end(&consumer)? < written {
-        if stop.wait_until(tollgate_sys::clock::now() + POLL) {
+        if stop.wait_until(clock::now() + POLL) {
             return Ok(None);
         }
     }

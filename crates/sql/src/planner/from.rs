@@ -11,7 +11,7 @@ use crate::{
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 use std::sync::Arc;
 use tollgate_schema::{
-    catalog::{CompareOp, QueryView, TableId},
+    catalog::{ColumnDef, CompareOp, QueryView, TableId},
     mask::{Mask, has_personal_order},
     suggest::did_you_mean,
 };
@@ -284,7 +284,7 @@ impl<'a> Planner<'a> {
     pub(super) fn scan(&mut self, id: TableId) -> (Scan, Vec<Field>) {
         let catalog = self.setting.catalog;
         let (table, first) = (catalog.table(id), self.state.frame.slots);
-        let load = |(column, place): (&tollgate_schema::catalog::ColumnDef, &_)| Load {
+        let load = |(column, place): (&ColumnDef, &_)| Load {
             slot: self.slot(),
             place: *place,
             column_type: column.column_type,

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     ddl, record,
+    row::RowBuf,
     value::{Value, convert},
 };
 use tollgate_storage::{Preparation, Store, dynamic};
@@ -245,9 +246,9 @@ impl World {
     }
 }
 
-fn image(table: &TableDef, row: &Row) -> tollgate_schema::row::RowBuf {
+fn image(table: &TableDef, row: &Row) -> RowBuf {
     let values: Vec<Value> = table.columns.iter().map(|column| row[&column.name].clone()).collect();
-    let mut image = tollgate_schema::row::RowBuf::default();
+    let mut image = RowBuf::default();
     record::encode_row(table, &values, NOW_US, &mut image.fixed, &mut image.tail)
         .expect("a row of the table");
     image
@@ -349,7 +350,7 @@ fn compiled_code_goes_on_when_columns_are_added() {
     let mut store = Store::new(Arc::new(after));
     let table = before.table(0);
     let known = |k: i32, s: &str| {
-        let mut row = tollgate_schema::row::RowBuf::default();
+        let mut row = RowBuf::default();
         let values = [Value::Integer(k), Value::Varchar(s.to_owned())];
         record::encode_row(table, &values, 0, &mut row.fixed, &mut row.tail).expect("a row");
         row

@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 use tollgate_fuzz::{ACCEPTED, Decoder};
+use tollgate_sys::clock;
 
 const SECONDS: f64 = 1.0;
 /// Inputs kept for what they made the decoder say.
@@ -49,7 +50,7 @@ pub(super) fn run(decoder: &Decoder) {
     }
     let mut heard = FxHashSet::default();
     let (mut tried, mut accepted, seeds) = (0u64, 0u64, corpus.len());
-    let start = tollgate_sys::clock::now();
+    let start = clock::now();
     // A decoder that is slow on a busy machine still gets enough inputs to be refused some.
     while tried < 200 || start.elapsed() < time {
         let input = mutate::mutated(&mut rng, &corpus, seeds, decoder.words);
