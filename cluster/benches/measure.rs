@@ -1,5 +1,5 @@
 //! Measures what the log and the raft driver cost on this machine:
-//! `cargo bench -p tollgate-cluster --bench measure [DIRECTORY]`.
+//! `cargo bench --profile dist -p tollgate-cluster --bench measure [DIRECTORY]`.
 
 #![allow(clippy::unwrap_used, reason = "a measurement stops at the first error")]
 

@@ -1,6 +1,7 @@
 //! What only the leader does: it brings in the schemas, coordinates Kafka's groups and topics, and exports.
 //! All that these know is rows, so each tenure begins by reading them, as a node alone does at its start.
-//! What it does for rules is in [`tollgate_services::rules::background`], what it does for tasks in [`super::tasks`].
+//! What it does for rules is in [`tollgate_services::rules::background`], what it does for tasks in
+//! [`super::tasks`].
 
 use super::{
     components::{Core, Services},

@@ -4,7 +4,7 @@
 //
 // PICTURES is a directory for screenshots, TOLLGATE the server's program. ONLY=words runs the checks with
 // those in their name; UPDATE_EXPECT=1 writes the expected trees anew; FROM_DISK=1 takes the pages from
-// console/ and not from the program, so that a change needs no build.
+// crates/api-http/console and not from the program, so that a change needs no build.
 "use strict";
 
 const assert = require("node:assert/strict");

@@ -7,7 +7,7 @@
 //! In reading order: `frame` is what members send; `peer`, what is known of each; `leadership`, when this
 //! node leads and when it gives way; `members`, who joins and leaves; `snapshots`, how far the log is kept;
 //! `digests`, whether the copies are equal; `pause`, whether writes are paused; `scrub`, whether deleted rows
-//! have left the files; `copy`, how old a follower's rows are; `view`, all of it for others to look at.
+//! have left the files; `staleness`, how old a follower's rows are; `view`, all of it for others to look at.
 //! `progress` detects stalled and slow components.
 //!
 //! It never knows: addresses, what an entry means, threads, clocks.

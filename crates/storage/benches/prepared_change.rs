@@ -1,6 +1,6 @@
 //! How long a change of the schema holds a store whose rows change all the time, when it is prepared on
 //! another thread:
-//! `cargo bench -p tollgate-schema --bench prepared_change
+//! `cargo bench --profile dist -p tollgate-storage --bench prepared_change
 //! [-- ROWS CHANGES_PER_SECOND DELAY_MS STATEMENT]`.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};

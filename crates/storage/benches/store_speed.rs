@@ -1,5 +1,5 @@
 //! What the store's part of a tap costs, without procedures, log and network:
-//! `cargo bench -p tollgate-schema --bench store_speed [-- CARDS TAPS AHEAD]`.
+//! `cargo bench --profile dist -p tollgate-storage --bench store_speed [-- CARDS TAPS AHEAD]`.
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{collections::VecDeque, hint::black_box, sync::Arc};

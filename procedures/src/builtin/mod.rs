@@ -7,9 +7,8 @@
 //! - [`registry`]: schemas of message formats; [`task_times`]: when tasks are due;
 //! - [`accounts`]: who may log in; [`audit`]: what they did.
 //!
-//! Each is declared once for both sides ([`system_call`](crate::system_call)). They run like any other procedure,
-//! so that their reply waits until what they saw or wrote is committed.
-//! Never knows: protocols.
+//! Each is declared once for both sides ([`system_call`](crate::system_call)). They run like any other
+//! procedure, so that their reply waits until what they saw or wrote is committed. Never knows: protocols.
 
 pub mod accounts;
 pub mod audit;

@@ -1,5 +1,5 @@
 //! VoltDB's binary form of values, parameter sets and tables: big-endian, lengths in front. Pure functions
-//! over byte slices. Knows nothing of frames, calls or sockets (that is `wire/volt`), and nothing of how rows
+//! over byte slices. Knows nothing of frames, calls or sockets (that is `api-volt`), and nothing of how rows
 //! are stored.
 //!
 //! In reading order: [`code`], the type codes; [`cursor`], bounded reading; [`value`], one value; [`params`],

@@ -2,7 +2,7 @@
 //! our catalogue when a query names them, of what its caller may see. It never knows: the text of a query.
 //!
 //! `relations` and `routines` number what there is as PostgreSQL would; `table` says how a table is written
-//! down; `pg_tables`, `pg_views`, `absent`, `information_schema` and `own_tables` are the tables;
+//! down; `pg_tables`, `pg_views`, `empty_tables`, `information_schema` and `tollgate_tables` are the tables;
 //! `functions` are the functions; `references` are `regclass` and its like.
 
 mod empty_tables;

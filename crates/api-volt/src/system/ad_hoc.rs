@@ -1,6 +1,6 @@
 //! `@AdHoc(sql [, values of its ?])`, `@Explain`, `@ExplainProc` and `@ExplainView`: their parameters, and
-//! the answers and refusals of [`tollgate_services::sql`] as VoltDB's clients know them. A text of several statements is
-//! answered with a table for each. It never knows how SQL is run.
+//! the answers and refusals of [`tollgate_services::sql`] as VoltDB's clients know them. A text of several
+//! statements is answered with a table for each. It never knows how SQL is run.
 
 use super::state::SystemState;
 use crate::system_tables::ResultTables;

@@ -4,7 +4,7 @@
 //!
 //! In reading order: [`state`], what all connections share; [`subscribers`], who is told of changes;
 //! [`info`] and [`stats`], what is gathered; [`operations`], what operators ask for; [`ad_hoc`], SQL. The
-//! shapes of the answers are `wire::volt::system`.
+//! result tables are defined in [`crate::system_tables`].
 //!
 //! Runs on: net threads, and tokio's blocking threads for what is slow.
 

@@ -1,7 +1,7 @@
 //! Avro: one record a message behind Confluent's head, a zero byte and the number of its schema. Rows leave
 //! as flat records; records of any schema that is flat arrive. Never knows where schemas are kept.
 //!
-//! In reading order: `schema`, schemas as text and as a tree; `redundancy`, what can be written in several
+//! In reading order: `schema`, schemas as text and as a tree; `normalize`, what can be written in several
 //! ways; `compatibility`, whether one reads what another wrote; `write` and `read`, records; `bytes`, what
 //! numbers look like.
 //!

@@ -1,6 +1,6 @@
 //! What rules cost, without transactions, log and network: the metro's three against the same in Rust, a
 //! hundred and a thousand over payments, and how long compiling them takes.
-//! `cargo bench -p tollgate-procedures --bench rule_speed [-- PART OF A LINE]`.
+//! `cargo bench --profile dist -p tollgate-registry --bench rule_speed [-- PART OF A LINE]`.
 
 mod fraud_rules;
 

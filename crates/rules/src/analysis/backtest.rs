@@ -450,9 +450,9 @@ fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {
     tables
 }
 
-/// The rows of a policy's table for which no decision is kept, in the order of [`HistorySnapshot::rows`]. Most tables
-/// have none, and their digest says so. For the others two sorted lists are compared: a lookup for each row
-/// would miss the cache.
+/// The rows of a policy's table for which no decision is kept, in the order of [`HistorySnapshot::rows`].
+/// Most tables have none, and their digest says so. For the others two sorted lists are compared: a lookup
+/// for each row would miss the cache.
 fn undecided_rows<'v>(
     past: &HistorySnapshot<'v>,
     id: TableId,

@@ -115,8 +115,9 @@ impl<'v> HistorySnapshot<'v> {
         self.views_of(table).iter().flat_map(move |view| rows_of(view, table))
     }
 
-    /// Shows the rows of a table in no order, which is several times quicker than [`HistorySnapshot::rows`]. Each is a
-    /// step. Strings lie apart from their rows, so those of a page are asked for ahead if they are wanted.
+    /// Shows the rows of a table in no order, which is several times quicker than [`HistorySnapshot::rows`].
+    /// Each is a step. Strings lie apart from their rows, so those of a page are asked for ahead if they are
+    /// wanted.
     fn visit(
         &self,
         table: TableId,

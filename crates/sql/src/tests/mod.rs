@@ -1,5 +1,5 @@
-//! The text scripts in `crates/sql/scripts`: statements, each with its answer below it. Every statement runs on one
-//! partition and on four, and every query with indexes and on frozen views; all must answer the same.
+//! The text scripts in `crates/sql/scripts`: statements, each with its answer below it. Every statement runs
+//! on one partition and on four, and every query with indexes and on frozen views; all must answer the same.
 //! `UPDATE_EXPECT=1` writes the answers into the scripts, where they are then read with care.
 //!
 //! A statement ends with the line that ends with a semicolon. The lines of its answer begin with `>`.

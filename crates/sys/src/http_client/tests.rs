@@ -148,7 +148,7 @@ fn local_hosts_are_recognized() {
 
 #[test]
 fn loopback_services_bypass_the_proxy_only_over_plain_http() {
-    let urls = ["http://127.0.0.1", "https://127.0.0.1", "http://10.0.0.1", "https://10.0.0.1"];
+    let urls = ["http://127.0.0.1", "https://127.0.0.1", "http://remote", "https://remote"];
     let bypasses = |peer: Peer| urls.map(|url| peer.bypasses_proxy(&url.parse::<Url>().unwrap()));
     assert_eq!(bypasses(Peer::Service), [true, false, false, false]);
     assert_eq!(bypasses(Peer::Node), [true, true, false, false]);

@@ -2,7 +2,7 @@
 //! from PEM files to what a handshake needs. Every error names the file and what is wrong in it. Never knows
 //! a protocol or users.
 //!
-//! `error` has what can be wrong; `pem`, how files are read; `renewal`, how they are read again; `subject`,
+//! `error` has what can be wrong; `pem`, how files are read; `reload`, how they are read again; `subject`,
 //! whose a certificate is; `stream`, a connection with or without TLS.
 
 mod checksummed;

@@ -3,7 +3,7 @@
 //! persisted come out. Never knows sockets, wire versions, clocks, rows, offsets.
 //!
 //! In reading order: `requests` and `effects`, what goes in and out; `group` and `member`, what is held;
-//! `join`, `rebalance`, `sync`, a generation's way; `presence`, heartbeats, commits and leaves; `timers`,
+//! `join`, `rebalance`, `sync`, a generation's way; `liveness`, heartbeats, commits and leaves; `timers`,
 //! what happens when nobody speaks; `state`, a group as it is persisted; `subscription`, the topics that
 //! members want; `describe`, for operators; `limits` and `error`.
 //!

@@ -1,7 +1,7 @@
 //! The lake: streams and tables leave as Parquet files, for a directory or a bucket (docs/LAKE.md).
 //!
 //! In reading order: `progress`, the steps by which each row of a stream gets into exactly one file, and
-//! `layout`, what files are called, both without IO; `store`, where they go; `streams` and `pictures`, the
+//! `layout`, what files are called, both without IO; `store`, where they go; `streams` and `tables`, the
 //! two threads of an export.
 //!
 //! It never knows: rows' meaning, the log.

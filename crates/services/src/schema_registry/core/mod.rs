@@ -6,7 +6,8 @@
 //! another change came first applies that one and decides anew.
 //!
 //! In reading order: `level`, what compatibility is asked for; `change`, what happens; `subject`, the state;
-//! `routes`, which request is which; `read`, `write` and `settings`, the requests; `answer`, what comes back.
+//! `routes`, which request is which; `read`, `write` and `settings`, the requests; `response`, what comes
+//! back.
 //!
 //! Not there: references between schemas, JSON Schema, Protobuf, contexts, modes other than READWRITE.
 
