@@ -24,9 +24,9 @@ pub(super) const ENTRIES: &[Entry] = &[
         text(substring(a[0].as_str(), a[1].integer(), a.get(2).map(Datum::integer)))
     }),
     // PostgreSQL rejects a negative length.
-    ("_substring", "text, bigint, bigint? -> text", |a| {
-        a.get(2).map(count).transpose()?;
-        text(substring(a[0].as_str(), a[1].integer(), a.get(2).map(Datum::integer)))
+    ("_substring", "text, bigint, bigint -> text", |a| {
+        count(&a[2])?;
+        text(substring(a[0].as_str(), a[1].integer(), Some(a[2].integer())))
     }),
     ("left", "text, bigint -> text", |a| text(substring(a[0].as_str(), 1, Some(count(&a[1])?)))),
     ("right", "text, bigint -> text", |a| {

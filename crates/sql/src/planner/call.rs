@@ -95,7 +95,7 @@ impl<'a> Planner<'a> {
             }
             ("date_part", 2) => self.extract(arguments),
             ("concat", _) if self.is_postgresql() => self.apply("_concat_values", arguments),
-            ("substring" | "substr", _) if self.is_postgresql() => self.apply("_substring", arguments),
+            ("substring" | "substr", 3) if self.is_postgresql() => self.apply("_substring", arguments),
             ("log", 1) if self.is_postgresql() => self.apply("log10", arguments),
             _ => match self.table_function(name, &mut arguments, false)? {
                 Some(Relation { node, fields }) => {
@@ -156,7 +156,7 @@ impl<'a> Planner<'a> {
                 ("left", vec![expr, length])
             }
             E::Substring { expr, substring_from, substring_for, .. } => (
-                if self.is_postgresql() { "_substring" } else { "substring" },
+                if self.is_postgresql() && substring_for.is_some() { "_substring" } else { "substring" },
                 [expr].into_iter().chain(substring_from).chain(substring_for).map(|expr| &**expr).collect(),
             ),
             E::Overlay { expr, overlay_what, overlay_from, overlay_for } => (

@@ -153,4 +153,5 @@ fn negative_substring_length_fails_only_under_postgresql_conventions() {
         assert!(database.run(&query, &[]).is_err(), "{query}");
         assert!(database.run(&query.replace("-1", "1"), &[]).is_ok(), "{query}");
     }
+    assert!(database.run("SELECT SUBSTRING('abc' FROM 'b.')", &[]).is_ok());
 }
