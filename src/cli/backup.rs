@@ -10,7 +10,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{process::ExitCode, time::Duration};
 use tollgate_client::http;
-use tollgate_config::{BackupDestination, S3Config};
+use tollgate_config::{S3Config, StorageLocation};
 use tollgate_services::backup::{PointInTime, Progress, protocol::Request, save, target};
 use tollgate_sys::clock;
 
@@ -41,17 +41,17 @@ AWS_SHARED_CREDENTIALS_FILE or ~/.aws/credentials. A node backs up continuously 
 pub(super) struct Destination {
     /// A directory for backups alone, or s3://BUCKET/PREFIX
     #[arg(required_unless_present = "to")]
-    place: Option<BackupDestination>,
+    place: Option<StorageLocation>,
     /// The same, as an option
     #[arg(long, visible_alias = "from", value_name = "PLACE", conflicts_with = "place")]
-    to: Option<BackupDestination>,
+    to: Option<StorageLocation>,
     /// http(s)://HOST:PORT of an object store that is not AWS's; without it, AWS_ENDPOINT_URL
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
 }
 
 impl Destination {
-    pub(super) fn place(&self) -> &BackupDestination {
+    pub(super) fn place(&self) -> &StorageLocation {
         self.place.as_ref().or(self.to.as_ref()).expect("clap asks for one of them")
     }
 

@@ -77,7 +77,7 @@ pub enum LogEvent {
 
 /// The result of requesting confirmation that this node is still the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReadIndexRequest {
+pub enum ReadIndexTicket {
     /// No confirmation is needed, because no other member could be the leader.
     Needless,
     /// A [`LogEvent::Proof`] with this number will follow, unless the leader epoch ends first.
@@ -90,7 +90,7 @@ pub trait ReplicatedLog {
     /// Appends an entry. It is committed at that position or never.
     fn propose(&mut self, tenure: LeaderEpoch, data: Bytes) -> Option<Position>;
     /// Asks for proof that no other node has taken over, without an entry.
-    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexRequest>;
+    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexTicket>;
 }
 
 /// What a node is to do. The caller empties the lists.
@@ -468,17 +468,17 @@ impl ReplicatedLog for Consensus {
             .then(|| self.replica.propose(data).expect("a voter that leads and hands nothing over takes it"))
     }
 
-    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexRequest> {
+    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexTicket> {
         if self.tenure() != Some(tenure) {
             return None;
         }
         if self.replica.is_sole_voter() || PlantedBug::ReadWithoutProof.is_planted() {
-            return Some(ReadIndexRequest::Needless);
+            return Some(ReadIndexTicket::Needless);
         }
         self.proofs += 1;
         self.replica
             .read_index(self.proofs)
             .expect("a tenure begins after an entry of its term is committed");
-        Some(ReadIndexRequest::Number(self.proofs))
+        Some(ReadIndexTicket::Number(self.proofs))
     }
 }

@@ -5,7 +5,9 @@ use std::io::{self, Read};
 use bytes::Bytes;
 
 use super::SnapshotHeader;
-use super::format::{self, ALIGN, Corruption, FILE_HEADER_BYTES, FOOTER_BYTES, SECTION_HEADER_BYTES};
+use super::format::{
+    self, ALIGN, FILE_HEADER_BYTES, FOOTER_BYTES, SECTION_HEADER_BYTES, SnapshotFormatError,
+};
 
 /// Read of a section at once.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -35,11 +37,11 @@ impl From<io::Error> for Failure {
     }
 }
 
-impl From<Corruption> for Failure {
-    fn from(flaw: Corruption) -> Self {
+impl From<SnapshotFormatError> for Failure {
+    fn from(flaw: SnapshotFormatError) -> Self {
         Self::Flaw(match flaw {
-            Corruption::Version(version) => format!("its format version is {version}"),
-            Corruption::Reason(reason) => reason,
+            SnapshotFormatError::Version(version) => format!("its format version is {version}"),
+            SnapshotFormatError::Reason(reason) => reason,
         })
     }
 }
@@ -70,7 +72,7 @@ impl Stream<'_> {
                 return if self.source.read(&mut [0])? == 0 {
                     Ok(head)
                 } else {
-                    Err(Corruption::from("something follows its footer").into())
+                    Err(SnapshotFormatError::from("something follows its footer").into())
                 };
             }
             let at = self.offset - SECTION_HEADER_BYTES as u64;

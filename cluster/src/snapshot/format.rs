@@ -43,12 +43,12 @@ struct MembersV1 {
 }
 
 /// The reason a snapshot file is unreadable.
-pub(super) enum Corruption {
+pub(super) enum SnapshotFormatError {
     Version(u32),
     Reason(String),
 }
 
-impl<T: Into<String>> From<T> for Corruption {
+impl<T: Into<String>> From<T> for SnapshotFormatError {
     fn from(reason: T) -> Self {
         Self::Reason(reason.into())
     }
@@ -110,7 +110,7 @@ pub(super) fn encode_footer(sections: u64, file_bytes: u64, headers_crc: u32) ->
 }
 
 /// A whole file, every checksum verified.
-pub(super) fn decode_file(file: &Bytes) -> Result<(SnapshotHeader, Vec<Section>), Corruption> {
+pub(super) fn decode_file(file: &Bytes) -> Result<(SnapshotHeader, Vec<Section>), SnapshotFormatError> {
     let (head, mut offset) = decode_head(file)?;
     let end = file.len().checked_sub(FOOTER_BYTES).filter(|&end| end >= offset).ok_or("it is cut short")?;
     let footer = &file[end..];
@@ -143,7 +143,7 @@ pub(super) fn check_footer(
     file_bytes: u64,
     sections: u64,
     headers_crc: u32,
-) -> Result<(), Corruption> {
+) -> Result<(), SnapshotFormatError> {
     if read_u64(footer, 16) != file_bytes {
         return Err("its footer states another length".into());
     }
@@ -162,7 +162,7 @@ pub(super) fn head_bytes(header: &[u8]) -> usize {
 }
 
 /// The head, and the offset of the first section.
-pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Corruption> {
+pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), SnapshotFormatError> {
     let header = file.get(..FILE_HEADER_BYTES).ok_or("it is shorter than its header")?;
     if header[0..8] != FILE_MAGIC {
         return Err("it does not begin with TOLLSNAP".into());
@@ -174,7 +174,7 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Corru
     }
     let version = read_u32(header, 8);
     if version != FORMAT_VERSION {
-        return Err(Corruption::Version(version));
+        return Err(SnapshotFormatError::Version(version));
     }
     let archive = rkyv::access::<ArchivedSnapshotHeadV1<'static>, rancor::Error>(head)
         .map_err(|error| format!("its head is not a SnapshotHeadV1: {error}"))?;
@@ -203,7 +203,7 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Corru
 }
 
 /// The section at `offset`, and the offset of the next.
-fn decode_section(file: &Bytes, offset: usize, end: usize) -> Result<(Section, usize), Corruption> {
+fn decode_section(file: &Bytes, offset: usize, end: usize) -> Result<(Section, usize), SnapshotFormatError> {
     let data_at = offset + SECTION_HEADER_BYTES;
     if data_at > end {
         return Err(format!("the section at offset {offset} is cut short").into());
@@ -231,14 +231,17 @@ pub(super) struct SectionHeader {
 
 impl SectionHeader {
     /// That its data are not what was written.
-    pub(super) fn damaged(&self, offset: u64) -> Corruption {
+    pub(super) fn damaged(&self, offset: u64) -> SnapshotFormatError {
         let kind = self.kind;
         format!("the checksum of the section of kind {kind} at offset {offset} does not match").into()
     }
 }
 
 /// The header of the section at `offset` of a file.
-pub(super) fn decode_section_header(header: &[u8], offset: u64) -> Result<SectionHeader, Corruption> {
+pub(super) fn decode_section_header(
+    header: &[u8],
+    offset: u64,
+) -> Result<SectionHeader, SnapshotFormatError> {
     if header[0..4] != SECTION_MAGIC || crc32c::crc32c(&header[0..20]) != read_u32(header, 20) {
         return Err(format!("there is no section at offset {offset}").into());
     }

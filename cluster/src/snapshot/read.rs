@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::format::{self, Corruption, FORMAT_VERSION};
+use super::format::{self, FORMAT_VERSION, SnapshotFormatError};
 use super::{Snapshot, SnapshotError, file_name, list_indexes};
 use crate::disk::Disk;
 
@@ -52,7 +52,9 @@ pub fn open_file(disk: &dyn Disk, path: &Path) -> Result<Snapshot, SnapshotError
     let path = path.to_path_buf();
     match format::decode_file(&file) {
         Ok((head, sections)) => Ok(Snapshot { path, head, sections, file_bytes: file.len() as u64 }),
-        Err(Corruption::Version(found)) => Err(SnapshotError::Version { path, found, known: FORMAT_VERSION }),
-        Err(Corruption::Reason(reason)) => Err(SnapshotError::Invalid { path, reason }),
+        Err(SnapshotFormatError::Version(found)) => {
+            Err(SnapshotError::Version { path, found, known: FORMAT_VERSION })
+        }
+        Err(SnapshotFormatError::Reason(reason)) => Err(SnapshotError::Invalid { path, reason }),
     }
 }

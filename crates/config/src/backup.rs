@@ -13,7 +13,7 @@ use tollgate_sys::http_client::Url;
 pub struct BackupConfig {
     /// `None`: the node makes no backups by itself.
     #[serde(deserialize_with = "place")]
-    pub to: Option<BackupDestination>,
+    pub to: Option<StorageLocation>,
     /// What is new is copied this often.
     #[serde(deserialize_with = "units::milliseconds")]
     pub every_ms: u64,
@@ -40,7 +40,7 @@ pub struct S3Config {
 
 /// The storage location for backups or data lake files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BackupDestination {
+pub enum StorageLocation {
     Directory(PathBuf),
     /// The prefix is empty or ends with `/`.
     Bucket {
@@ -69,19 +69,17 @@ impl BackupConfig {
     }
 }
 
-pub(crate) fn place<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Option<BackupDestination>, D::Error> {
+pub(crate) fn place<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<StorageLocation>, D::Error> {
     let text = String::deserialize(deserializer)?;
     (!text.is_empty()).then(|| text.parse()).transpose().map_err(de::Error::custom)
 }
 
-impl FromStr for BackupDestination {
+impl FromStr for StorageLocation {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<BackupDestination, String> {
+    fn from_str(text: &str) -> Result<StorageLocation, String> {
         let rest = match text.split_once("://") {
-            None => return units::at_home(text.into()).map(BackupDestination::Directory),
+            None => return units::at_home(text.into()).map(StorageLocation::Directory),
             Some(("s3", rest)) => rest,
             Some(_) => return Err("a place is a directory or s3://BUCKET/PREFIX".to_string()),
         };
@@ -94,18 +92,18 @@ impl FromStr for BackupDestination {
         if parts.clone().any(|part| matches!(part, "." | "..")) {
             return Err("a prefix in a bucket has neither . nor .. as a part".to_string());
         }
-        Ok(BackupDestination::Bucket {
+        Ok(StorageLocation::Bucket {
             name: name.to_string(),
             prefix: parts.flat_map(|part| [part, "/"]).collect(),
         })
     }
 }
 
-impl fmt::Display for BackupDestination {
+impl fmt::Display for StorageLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            BackupDestination::Directory(path) => write!(f, "{}", path.display()),
-            BackupDestination::Bucket { name, prefix } => {
+            StorageLocation::Directory(path) => write!(f, "{}", path.display()),
+            StorageLocation::Bucket { name, prefix } => {
                 f.write_str(format!("s3://{name}/{prefix}").trim_end_matches('/'))
             }
         }
@@ -118,17 +116,17 @@ mod tests {
 
     #[test]
     fn places() {
-        let bucket = |prefix: &str| Ok(BackupDestination::Bucket { name: "b".into(), prefix: prefix.into() });
+        let bucket = |prefix: &str| Ok(StorageLocation::Bucket { name: "b".into(), prefix: prefix.into() });
         assert_eq!("s3://b".parse(), bucket(""));
         assert_eq!("s3://b/gate".parse(), bucket("gate/"));
         assert_eq!("s3://b//gate/one/".parse(), bucket("gate/one/"));
         assert_eq!(
-            bucket("gate/").map(|place: BackupDestination| place.to_string()),
+            bucket("gate/").map(|place: StorageLocation| place.to_string()),
             Ok::<_, String>("s3://b/gate".into())
         );
-        assert_eq!("copies/gate".parse(), Ok(BackupDestination::Directory("copies/gate".into())));
+        assert_eq!("copies/gate".parse(), Ok(StorageLocation::Directory("copies/gate".into())));
         for wrong in ["s3://", "s3://key:secret@b/gate", "s3://b/../c", "gs://b"] {
-            let error = wrong.parse::<BackupDestination>().unwrap_err();
+            let error = wrong.parse::<StorageLocation>().unwrap_err();
             assert!(!error.contains("secret"), "{error}");
         }
     }

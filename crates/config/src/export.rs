@@ -1,7 +1,7 @@
 //! `[[export]]` of the configuration: what leaves for which Kafka cluster or lake, and how. Never knows: how
 //! it is done.
 
-use crate::{BackupDestination, S3Config, backup, units};
+use crate::{S3Config, StorageLocation, backup, units};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tollgate_formats::Format;
@@ -21,7 +21,7 @@ pub struct ExportConfig {
     pub brokers: String,
     /// The lake, in the place of brokers.
     #[serde(deserialize_with = "backup::place")]
-    pub to: Option<BackupDestination>,
+    pub to: Option<StorageLocation>,
     pub streams: Vec<String>,
     /// The lake gets whole pictures of them.
     pub tables: Vec<String>,

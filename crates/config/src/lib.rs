@@ -15,7 +15,7 @@ mod tokens;
 mod traces;
 pub mod units;
 
-pub use backup::{BackupConfig, BackupDestination, S3Config};
+pub use backup::{BackupConfig, S3Config, StorageLocation};
 pub use cluster::{ClusterConfig, PeerTlsConfig};
 pub use kafka::{KafkaConfig, Mechanism, TopicConfig};
 pub use security::{ClientCertificateRule, OidcConfig, ProxyConfig, SecurityConfig, TlsConfig, UserConfig};

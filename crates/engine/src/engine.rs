@@ -26,7 +26,7 @@ use crate::{
 };
 use std::{collections::VecDeque, sync::Arc};
 use tollgate_cluster::{
-    consensus::{LeaderEpoch, LogEvent, ReadIndexRequest, ReplicatedLog},
+    consensus::{LeaderEpoch, LogEvent, ReadIndexTicket, ReplicatedLog},
     replica::{CommittedEntry, EntryKind},
 };
 use tollgate_registry::{Registry, SharedRegistry, registry::RegisteredProcedure};
@@ -526,7 +526,7 @@ impl Engine {
         self.cut(log);
         let proof = match freshness {
             Freshness::Latest => self.tenure().and_then(|tenure| log.prove(tenure)),
-            Freshness::Local => Some(ReadIndexRequest::Needless),
+            Freshness::Local => Some(ReadIndexTicket::Needless),
         };
         let Some(proof) = proof else { return };
         for partition in self.partitions.iter_mut().flatten() {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use std::sync::Arc;
 use tollgate_cluster::{
-    consensus::{LeaderEpoch, LogEvent, ReadIndexRequest, ReplicatedLog},
+    consensus::{LeaderEpoch, LogEvent, ReadIndexTicket, ReplicatedLog},
     replica::{CommittedEntry, EntryKind, Position},
 };
 use tollgate_engine::{
@@ -59,12 +59,12 @@ impl ReplicatedLog for ManualLog {
         Some(position)
     }
 
-    fn prove(&mut self, _tenure: LeaderEpoch) -> Option<ReadIndexRequest> {
+    fn prove(&mut self, _tenure: LeaderEpoch) -> Option<ReadIndexTicket> {
         if !self.has_peers {
-            return Some(ReadIndexRequest::Needless);
+            return Some(ReadIndexTicket::Needless);
         }
         self.requests += 1;
         self.due.push(LogEvent::Proof(self.requests));
-        Some(ReadIndexRequest::Number(self.requests))
+        Some(ReadIndexTicket::Number(self.requests))
     }
 }

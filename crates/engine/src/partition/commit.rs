@@ -14,7 +14,7 @@ use crate::{
 use bytes::Bytes;
 use std::sync::Arc;
 use tollgate_cluster::{
-    consensus::{LeaderEpoch, ReadIndexRequest},
+    consensus::{LeaderEpoch, ReadIndexTicket},
     planted_bug::PlantedBug,
     replica::Position,
 };
@@ -77,11 +77,11 @@ impl Partition {
     }
 
     /// The open block has only replies: they wait for that proof, and write nothing to the log.
-    pub(crate) fn cut_reads(&mut self, proof: ReadIndexRequest, reply_batcher: &mut ReplyBatcher) {
+    pub(crate) fn cut_reads(&mut self, proof: ReadIndexTicket, reply_batcher: &mut ReplyBatcher) {
         let replies = self.reopen(reply_batcher).replies;
         match proof {
-            ReadIndexRequest::Needless => self.release_reads(replies, reply_batcher),
-            ReadIndexRequest::Number(number) => self.reads.push_back((number, replies)),
+            ReadIndexTicket::Needless => self.release_reads(replies, reply_batcher),
+            ReadIndexTicket::Number(number) => self.reads.push_back((number, replies)),
         }
     }
 
@@ -264,10 +264,10 @@ impl Partition {
     }
 
     /// Has [`Partition::view`] published once it is committed (invariant 9) and the proof has come.
-    pub(crate) fn freeze(&mut self, publish: Publish, proof: ReadIndexRequest) {
+    pub(crate) fn freeze(&mut self, publish: Publish, proof: ReadIndexTicket) {
         let proof = match proof {
-            ReadIndexRequest::Needless => None,
-            ReadIndexRequest::Number(number) => Some(number),
+            ReadIndexTicket::Needless => None,
+            ReadIndexTicket::Number(number) => Some(number),
         };
         let view = self.view();
         self.publish_when_committed(Box::new(move || publish(view)), proof);
@@ -287,7 +287,7 @@ impl Partition {
 
     fn freeze_if(&mut self, is_compared: bool) {
         if is_compared && let Some(comparer) = self.comparer.clone() {
-            self.freeze(comparer, ReadIndexRequest::Needless);
+            self.freeze(comparer, ReadIndexTicket::Needless);
         }
     }
 

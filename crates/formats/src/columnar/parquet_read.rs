@@ -31,7 +31,7 @@ const CHUNK_ROWS: usize = 1024;
 pub struct ParquetReader {
     file: Box<dyn FileReader>,
     columns: Vec<(String, Type)>,
-    meanings: Vec<ColumnEncoding>,
+    meanings: Vec<ColumnInterpretation>,
     next_group: usize,
     readers: Vec<ColumnReader>,
     /// For each column, the values that are decoded and not given yet.
@@ -41,7 +41,7 @@ pub struct ParquetReader {
 
 /// The logical type of a column's physical values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ColumnEncoding {
+enum ColumnInterpretation {
     Plain,
     Unsigned,
     Decimal {
@@ -141,15 +141,15 @@ fn refusal(name: &str, reason: &str) -> ColumnarError {
 }
 
 /// Old writers give only the converted type; the library derives it from the logical one where there is one.
-fn meaning(column: &ColumnDescriptor) -> Result<ColumnEncoding, ColumnarError> {
+fn meaning(column: &ColumnDescriptor) -> Result<ColumnInterpretation, ColumnarError> {
     use ConvertedType as C;
     Ok(match (column.logical_type_ref(), column.converted_type()) {
         (Some(LogicalType::Timestamp(time)), _) => match time.unit {
-            TimeUnit::MILLIS => ColumnEncoding::Time { unit_us: 1000 },
-            TimeUnit::MICROS => ColumnEncoding::Time { unit_us: 1 },
-            TimeUnit::NANOS => ColumnEncoding::Nanoseconds,
+            TimeUnit::MILLIS => ColumnInterpretation::Time { unit_us: 1000 },
+            TimeUnit::MICROS => ColumnInterpretation::Time { unit_us: 1 },
+            TimeUnit::NANOS => ColumnInterpretation::Nanoseconds,
         },
-        (Some(LogicalType::Uuid), _) => ColumnEncoding::Uuid,
+        (Some(LogicalType::Uuid), _) => ColumnInterpretation::Uuid,
         (Some(LogicalType::Time(_) | LogicalType::Float16), _)
         | (_, C::TIME_MILLIS | C::TIME_MICROS | C::INTERVAL) => {
             return Err(refusal(
@@ -157,24 +157,24 @@ fn meaning(column: &ColumnDescriptor) -> Result<ColumnEncoding, ColumnarError> {
                 "no column here has its type; write it as a number or a text",
             ));
         }
-        (_, C::TIMESTAMP_MILLIS) => ColumnEncoding::Time { unit_us: 1000 },
-        (_, C::TIMESTAMP_MICROS) => ColumnEncoding::Time { unit_us: 1 },
-        (_, C::DATE) => ColumnEncoding::Time { unit_us: MICROS_PER_DAY },
-        (_, C::DECIMAL) => ColumnEncoding::Decimal { scale: column.type_scale() },
-        (_, C::UTF8 | C::ENUM | C::JSON) => ColumnEncoding::Text,
-        (_, C::UINT_8 | C::UINT_16 | C::UINT_32 | C::UINT_64) => ColumnEncoding::Unsigned,
-        _ => ColumnEncoding::Plain,
+        (_, C::TIMESTAMP_MILLIS) => ColumnInterpretation::Time { unit_us: 1000 },
+        (_, C::TIMESTAMP_MICROS) => ColumnInterpretation::Time { unit_us: 1 },
+        (_, C::DATE) => ColumnInterpretation::Time { unit_us: MICROS_PER_DAY },
+        (_, C::DECIMAL) => ColumnInterpretation::Decimal { scale: column.type_scale() },
+        (_, C::UTF8 | C::ENUM | C::JSON) => ColumnInterpretation::Text,
+        (_, C::UINT_8 | C::UINT_16 | C::UINT_32 | C::UINT_64) => ColumnInterpretation::Unsigned,
+        _ => ColumnInterpretation::Plain,
     })
 }
 
 /// Every integer is a BIGINT: the smallest number of a narrower type would be that type's NULL.
-fn column_type(physical: Physical, meaning: ColumnEncoding) -> Type {
+fn column_type(physical: Physical, meaning: ColumnInterpretation) -> Type {
     match (physical, meaning) {
-        (_, ColumnEncoding::Decimal { .. }) => Type::Decimal,
-        (Physical::INT96, _) | (_, ColumnEncoding::Time { .. } | ColumnEncoding::Nanoseconds) => {
+        (_, ColumnInterpretation::Decimal { .. }) => Type::Decimal,
+        (Physical::INT96, _) | (_, ColumnInterpretation::Time { .. } | ColumnInterpretation::Nanoseconds) => {
             Type::Timestamp
         }
-        (_, ColumnEncoding::Text | ColumnEncoding::Uuid) => {
+        (_, ColumnInterpretation::Text | ColumnInterpretation::Uuid) => {
             Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true }
         }
         (Physical::BOOLEAN, _) => Type::TinyInt,
@@ -188,13 +188,13 @@ fn column_type(physical: Physical, meaning: ColumnEncoding) -> Type {
 
 fn read_chunk(
     reader: &mut ColumnReader,
-    meaning: ColumnEncoding,
+    meaning: ColumnInterpretation,
     name: &str,
 ) -> Result<Vec<Value>, ColumnarError> {
     match reader {
         ColumnReader::BoolColumnReader(reader) => read(reader, name, |truth| Ok(truth.into())),
         ColumnReader::Int32ColumnReader(reader) => read(reader, name, |number| match meaning {
-            ColumnEncoding::Unsigned => Ok(Value::BigInt(number.cast_unsigned().into())),
+            ColumnInterpretation::Unsigned => Ok(Value::BigInt(number.cast_unsigned().into())),
             _ => of_integer(number.into(), meaning),
         }),
         ColumnReader::Int64ColumnReader(reader) => read(reader, name, |number| of_integer(number, meaning)),
@@ -228,14 +228,14 @@ fn read<T: DataType>(
     (0..rows).map(value).collect::<Result<_, _>>().map_err(|reason| refusal(name, reason))
 }
 
-fn of_integer(number: i64, meaning: ColumnEncoding) -> Result<Value, &'static str> {
+fn of_integer(number: i64, meaning: ColumnInterpretation) -> Result<Value, &'static str> {
     match meaning {
-        ColumnEncoding::Decimal { scale } => of_decimal(number.into(), scale),
-        ColumnEncoding::Time { unit_us } => {
+        ColumnInterpretation::Decimal { scale } => of_decimal(number.into(), scale),
+        ColumnInterpretation::Time { unit_us } => {
             number.checked_mul(unit_us).map(Value::Timestamp).ok_or("a time is beyond those of a TIMESTAMP")
         }
-        ColumnEncoding::Nanoseconds => Ok(Value::Timestamp(number.div_euclid(1000))),
-        ColumnEncoding::Unsigned if number < 0 => {
+        ColumnInterpretation::Nanoseconds => Ok(Value::Timestamp(number.div_euclid(1000))),
+        ColumnInterpretation::Unsigned if number < 0 => {
             Err("a number is beyond those of a BIGINT; write it as a decimal")
         }
         _ => Ok(Value::BigInt(number)),
@@ -254,15 +254,17 @@ fn of_decimal(digits: i128, scale: i32) -> Result<Value, &'static str> {
     unscaled.and_then(Decimal::from_unscaled).map(Value::Decimal).ok_or(BEYOND_DECIMAL)
 }
 
-fn of_bytes(bytes: &[u8], meaning: ColumnEncoding) -> Result<Value, &'static str> {
+fn of_bytes(bytes: &[u8], meaning: ColumnInterpretation) -> Result<Value, &'static str> {
     match meaning {
-        ColumnEncoding::Text => str::from_utf8(bytes).map(Value::from).map_err(|_| "a text is not UTF-8"),
-        ColumnEncoding::Decimal { scale } => {
+        ColumnInterpretation::Text => {
+            str::from_utf8(bytes).map(Value::from).map_err(|_| "a text is not UTF-8")
+        }
+        ColumnInterpretation::Decimal { scale } => {
             let sign = if bytes.first().is_some_and(|byte| *byte >= 0x80) { -1 } else { 0 };
             let shift = |number: i128, byte: &u8| Some(number.checked_mul(256)? | i128::from(*byte));
             of_decimal(bytes.iter().try_fold(sign, shift).ok_or(BEYOND_DECIMAL)?, scale)
         }
-        ColumnEncoding::Uuid => {
+        ColumnInterpretation::Uuid => {
             let digits = |(at, byte)| match at {
                 4 | 6 | 8 | 10 => format!("-{byte:02x}"),
                 _ => format!("{byte:02x}"),

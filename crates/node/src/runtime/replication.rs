@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Instant};
 use tokio::sync::{mpsc, watch};
 use tollgate_cluster::{
     consensus::{
-        Actions, Consensus, Frame, LeaderEpoch, LogEvent, Now, ReadIndexRequest, ReplicatedLog, SnapshotOffer,
+        Actions, Consensus, Frame, LeaderEpoch, LogEvent, Now, ReadIndexTicket, ReplicatedLog, SnapshotOffer,
     },
     log::LogBatch,
     replica::Position,
@@ -217,7 +217,7 @@ impl Replication {
     pub(crate) async fn still_leads(&self) -> bool {
         let Some(tenure) = self.leadership().tenure else { return false };
         let wanted = match self.change(|consensus| consensus.prove(tenure)) {
-            Some(ReadIndexRequest::Number(wanted)) => wanted,
+            Some(ReadIndexTicket::Number(wanted)) => wanted,
             other => return other.is_some(),
         };
         let mut proofs = self.0.proof.subscribe();
@@ -257,7 +257,7 @@ impl ReplicatedLog for Replication {
         position
     }
 
-    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexRequest> {
+    fn prove(&mut self, tenure: LeaderEpoch) -> Option<ReadIndexTicket> {
         self.change(|consensus| consensus.prove(tenure))
     }
 }

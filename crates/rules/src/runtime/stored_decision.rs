@@ -74,7 +74,7 @@ pub(crate) fn marks(names: &[String]) -> Vec<u8> {
 /// The error for bytes that cannot be decoded as a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a stored decision can't be read: it is damaged, or of a newer version")]
-pub struct CorruptDecision;
+pub struct DecisionDecodeError;
 
 impl StoredDecision<'_> {
     /// The event's values as a policy has them whose table may have got, lost or moved columns since. Those
@@ -210,8 +210,8 @@ impl StoredDecision<'_> {
     }
 
     /// Its texts stay where they are: back-tests and reports read millions.
-    pub fn read(bytes: &[u8]) -> Result<StoredDecision<'_>, CorruptDecision> {
-        DecisionHeader::read(bytes)?.into_decision().ok_or(CorruptDecision)
+    pub fn read(bytes: &[u8]) -> Result<StoredDecision<'_>, DecisionDecodeError> {
+        DecisionHeader::read(bytes)?.into_decision().ok_or(DecisionDecodeError)
     }
 }
 
@@ -231,16 +231,20 @@ pub struct DecisionHeader<'a> {
 
 impl<'a> DecisionHeader<'a> {
     #[inline(always)]
-    pub fn read(bytes: &'a [u8]) -> Result<DecisionHeader<'a>, CorruptDecision> {
-        Values::new(bytes).and_then(Values::head).ok_or(CorruptDecision)
+    pub fn read(bytes: &'a [u8]) -> Result<DecisionHeader<'a>, DecisionDecodeError> {
+        Values::new(bytes).and_then(Values::head).ok_or(DecisionDecodeError)
     }
 
     /// The event's value of a column that a policy has, of the type that it had then. NULL if it had none.
-    pub fn value_at(&self, table: &EventTable, position: usize) -> Result<Value, CorruptDecision> {
-        let columns =
-            self.beginning_at(self.count).and_then(|mut rest| rest.0.take_bytes()).ok_or(CorruptDecision)?;
+    pub fn value_at(&self, table: &EventTable, position: usize) -> Result<Value, DecisionDecodeError> {
+        let columns = self
+            .beginning_at(self.count)
+            .and_then(|mut rest| rest.0.take_bytes())
+            .ok_or(DecisionDecodeError)?;
         match table.columns.chunks(MARK_BYTES).nth(position).and_then(|mark| column_place(columns, mark)) {
-            Some(place) => self.beginning_at(place).and_then(|mut rest| rest.value()).ok_or(CorruptDecision),
+            Some(place) => {
+                self.beginning_at(place).and_then(|mut rest| rest.value()).ok_or(DecisionDecodeError)
+            }
             None => Ok(Value::Null),
         }
     }
@@ -353,8 +357,8 @@ fn write_texts(writer: &mut ParamWriter<'_>, texts: impl ExactSizeIterator<Item 
     }
 }
 
-impl From<CorruptDecision> for Abort {
-    fn from(error: CorruptDecision) -> Abort {
+impl From<DecisionDecodeError> for Abort {
+    fn from(error: DecisionDecodeError) -> Abort {
         Abort::Internal(error.to_string())
     }
 }
@@ -526,10 +530,10 @@ mod tests {
         decision().write(&mut bytes);
         assert_eq!(StoredDecision::read(&bytes).map(StoredDecision::into_owned), Ok(decision()));
         for cut in 0..bytes.len() {
-            assert_eq!(StoredDecision::read(&bytes[..cut]), Err(CorruptDecision), "cut at {cut}");
+            assert_eq!(StoredDecision::read(&bytes[..cut]), Err(DecisionDecodeError), "cut at {cut}");
         }
         bytes.push(0);
-        assert_eq!(StoredDecision::read(&bytes), Err(CorruptDecision));
+        assert_eq!(StoredDecision::read(&bytes), Err(DecisionDecodeError));
     }
 
     #[test]

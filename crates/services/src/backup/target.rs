@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use tollgate_cluster::disk::{DirectoryLock, RealDisk};
-use tollgate_config::{BackupDestination, S3Config};
+use tollgate_config::{S3Config, StorageLocation};
 
 /// The store's confirmation that a file does not exist. Other errors imply nothing about the file.
 #[derive(Debug, thiserror::Error)]
@@ -38,18 +38,18 @@ pub trait Target: Sync {
 }
 
 /// Opens a place to restore from.
-pub fn to_read(place: &BackupDestination, s3: &S3Config) -> Result<Box<dyn Target>> {
+pub fn to_read(place: &StorageLocation, s3: &S3Config) -> Result<Box<dyn Target>> {
     match place {
-        BackupDestination::Directory(path) => Ok(Box::new(Directory::to_read(path)?)),
-        BackupDestination::Bucket { name, prefix } => Ok(Box::new(Bucket::new(name, prefix, s3)?)),
+        StorageLocation::Directory(path) => Ok(Box::new(Directory::to_read(path)?)),
+        StorageLocation::Bucket { name, prefix } => Ok(Box::new(Bucket::new(name, prefix, s3)?)),
     }
 }
 
 /// Opens a place to write backups to.
-pub fn to_write(place: &BackupDestination, s3: &S3Config) -> Result<Box<dyn Target>> {
+pub fn to_write(place: &StorageLocation, s3: &S3Config) -> Result<Box<dyn Target>> {
     match place {
-        BackupDestination::Directory(path) => Ok(Box::new(Directory::to_write(path)?)),
-        BackupDestination::Bucket { .. } => to_read(place, s3),
+        StorageLocation::Directory(path) => Ok(Box::new(Directory::to_write(path)?)),
+        StorageLocation::Bucket { .. } => to_read(place, s3),
     }
 }
 

@@ -44,7 +44,7 @@ pub(super) struct ExactlyOnce {
 }
 
 /// The reason a transaction was not committed.
-enum AbortReason {
+enum TransactionFailure {
     /// The transaction was aborted, and the producer remains usable.
     Aborted(ExportError),
     /// The producer is no longer usable.
@@ -123,8 +123,8 @@ impl ExactlyOnce {
             match self.transaction(&producer, stop) {
                 Ok(true) => is_remembered = true,
                 Ok(false) => break,
-                Err(AbortReason::Lost(trouble)) => return Err(trouble),
-                Err(AbortReason::Aborted(trouble)) => {
+                Err(TransactionFailure::Lost(trouble)) => return Err(trouble),
+                Err(TransactionFailure::Aborted(trouble)) => {
                     self.partition_export.restart();
                     self.wait_after(&trouble, stop);
                 }
@@ -164,7 +164,7 @@ impl ExactlyOnce {
     }
 
     /// Rows, how far they reach, and both are there or none is. False: told to stop before that.
-    fn transaction(&mut self, producer: &Producer, stop: &StopSignal) -> Result<bool, AbortReason> {
+    fn transaction(&mut self, producer: &Producer, stop: &StopSignal) -> Result<bool, TransactionFailure> {
         let began = clock::now();
         producer.begin_transaction().map_err(|error| self.undone(producer, began, "beginning", error))?;
         if let Err(trouble) = self.fill(producer, began, stop) {
@@ -191,7 +191,7 @@ impl ExactlyOnce {
                 now_ms,
             ),
         };
-        kept.map_err(|error| AbortReason::Lost(error.into()))?;
+        kept.map_err(|error| TransactionFailure::Lost(error.into()))?;
         Ok(true)
     }
 
@@ -249,7 +249,7 @@ impl ExactlyOnce {
         producer: &Producer,
         began: Instant,
         stop: &StopSignal,
-    ) -> Result<bool, AbortReason> {
+    ) -> Result<bool, TransactionFailure> {
         while !stop.is_stopped() || clock::now().duration_since(began) < REQUEST_MAX {
             let outcome = producer.commit_transaction(REQUEST_MAX);
             if let Err(trouble) = self.check(producer) {
@@ -282,20 +282,20 @@ impl ExactlyOnce {
         began: Instant,
         doing: &'static str,
         error: KafkaError,
-    ) -> AbortReason {
+    ) -> TransactionFailure {
         let fatal = producer.client().fatal_error();
         let is_row = fatal.is_none() && matches!(error, KafkaError::MessageProduction(_));
         let error = fatal.map_or(error, |(code, _)| KafkaError::Global(code));
         match self.verdict(&error, began) {
-            RetryAction::Fenced => AbortReason::Lost(ExportError::Fenced(error)),
-            RetryAction::Recreate if !is_row => AbortReason::Lost(ExportError::Kafka { doing, error }),
+            RetryAction::Fenced => TransactionFailure::Lost(ExportError::Fenced(error)),
+            RetryAction::Recreate if !is_row => TransactionFailure::Lost(ExportError::Kafka { doing, error }),
             _ => self.abort(producer, began, ExportError::Kafka { doing, error }),
         }
     }
 
     /// Takes back what was sent. A producer that can't is of no more use, and what it began ends with the
     /// next.
-    fn abort(&self, producer: &Producer, began: Instant, trouble: ExportError) -> AbortReason {
+    fn abort(&self, producer: &Producer, began: Instant, trouble: ExportError) -> TransactionFailure {
         producer.purge(PurgeConfig::default().queue().inflight());
         let deadline = clock::now() + REQUEST_MAX;
         while producer.in_flight_count() > 0 && clock::now() < deadline {
@@ -304,11 +304,11 @@ impl ExactlyOnce {
         let aborted = producer.abort_transaction(REQUEST_MAX);
         // What these rows came to is known.
         drop(producer.context().reports());
-        let Err(error) = aborted else { return AbortReason::Aborted(trouble) };
+        let Err(error) = aborted else { return TransactionFailure::Aborted(trouble) };
         let error = producer.client().fatal_error().map_or(error, |(code, _)| KafkaError::Global(code));
         match self.verdict(&error, began) {
-            RetryAction::Fenced => AbortReason::Lost(ExportError::Fenced(error)),
-            _ => AbortReason::Lost(trouble),
+            RetryAction::Fenced => TransactionFailure::Lost(ExportError::Fenced(error)),
+            _ => TransactionFailure::Lost(trouble),
         }
     }
 }

@@ -28,7 +28,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tollgate_cluster::{consensus::LeaderEpoch, disk::RealDisk};
-use tollgate_config::{BackupDestination, Config};
+use tollgate_config::{Config, StorageLocation};
 use tollgate_node::runtime::{replication::Replication, thread::join};
 use tollgate_sys::{clock, threads::lower_priority};
 
@@ -84,10 +84,10 @@ impl BackupThread {
     /// missing would else show only when the node has to lead.
     pub fn check(config: &Config) -> Result<()> {
         match &config.backup.to {
-            Some(place @ BackupDestination::Bucket { .. }) => {
+            Some(place @ StorageLocation::Bucket { .. }) => {
                 target::to_write(place, &config.backup.s3).map(drop)
             }
-            Some(BackupDestination::Directory(path)) => target::ensure_apart(path),
+            Some(StorageLocation::Directory(path)) => target::ensure_apart(path),
             None => Ok(()),
         }
         .context("[backup]")
@@ -111,7 +111,7 @@ impl BackupThread {
 
 struct Worker {
     parts: BackupParts,
-    place: BackupDestination,
+    place: StorageLocation,
     /// Its sender goes when the node stops.
     stopped: Receiver<()>,
     /// When the failure that lasts was logged last.

@@ -10,7 +10,7 @@ use std::{
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
-use tollgate_config::{BackupDestination, export::ExportConfig};
+use tollgate_config::{StorageLocation, export::ExportConfig};
 use tollgate_sys::clock;
 
 /// Files are written here first. It is beside the folders that readers name, and hidden from those who name
@@ -27,10 +27,10 @@ impl FileStore {
     /// life.
     pub(super) fn open(export: &ExportConfig, writer: &str) -> Result<FileStore> {
         match export.to.as_ref().context("the export has no place")? {
-            BackupDestination::Bucket { name, prefix } => {
+            StorageLocation::Bucket { name, prefix } => {
                 Ok(FileStore::Bucket(Box::new(Bucket::new(name, prefix, &export.s3)?)))
             }
-            BackupDestination::Directory(root) => {
+            StorageLocation::Directory(root) => {
                 let root = std::path::absolute(root)?;
                 let unfinished = root.join(UNFINISHED).join(format!("{}.{writer}", export.name));
                 let clear = || -> io::Result<()> {
