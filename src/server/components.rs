@@ -140,7 +140,7 @@ impl Services {
             config: core.config.clone(),
             board: core.board.clone(),
             memory_pool: core.memory_pool.clone(),
-            cpu_load: CpuLoad::new(),
+            cpu_load: CpuLoad::start(),
             started_ms: core.identity.started_ms,
         });
         let sql = Arc::new(sql_service(core, change_control.clone()));

@@ -5,9 +5,9 @@
 //!
 //! A program evaluates an event in two steps:
 //! 1. It reads [`RuleInputs`] to produce [`Observations`]. Each history is scanned once (`scan`), and long
-//! histories use running `totals`.
+//!    histories use running `totals`.
 //! 2. It evaluates conditions from the event and the observations alone, so a stored decision can be
-//! explained later. The rule `index` skips most conditions.
+//!    explained later. The rule `index` skips most conditions.
 //!
 //! [`budget`] bounds the cost of evaluation. This crate performs no I/O and reads no clock.
 

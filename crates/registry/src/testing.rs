@@ -196,9 +196,12 @@ impl Database {
     }
 
     /// Changes the schema, as a running server does.
+    ///
+    /// # Panics
+    /// Panics if the stored rows do not fit the new schema.
     pub fn change(&mut self, mut change: crate::schema_change::SchemaChange) {
         tollgate_procedures::tasks::Task::run(&mut change, &mut self.stores.iter_mut().collect::<Vec<_>>())
-            .unwrap();
+            .expect("the stored rows fit the new schema");
         self.stores.iter_mut().for_each(|store| store.release_to(store.mark()));
         self.registry = self.registry.over(change.after().clone());
     }

@@ -34,7 +34,7 @@ pub struct CpuLoad {
 
 impl CpuLoad {
     /// Begins the first interval.
-    pub fn new() -> CpuLoad {
+    pub fn start() -> CpuLoad {
         let begun = Mutex::new((clock::now(), cpu_ms().unwrap_or(0)));
         CpuLoad { begun, percent: AtomicU64::new(0) }
     }
@@ -113,7 +113,7 @@ mod tests {
         let (max, open) = (open_files_max(), open_files().unwrap_or(0));
         assert!(max >= open && open > 0, "{open} of {max}");
         assert!(!hostname().is_empty());
-        let load = CpuLoad::new();
+        let load = CpuLoad::start();
         let before = cpu_ms();
         let mut sum = 0u64;
         while cpu_ms() == before {

@@ -28,12 +28,11 @@ impl SystemError {
     }
 }
 
+/// A procedure that may be called, and its policy if it has one.
+pub type Admitted = (ProcedureId, Arc<Procedure>, Option<Arc<Policy>>);
+
 /// Looks up a procedure, and checks that it can run now and that the caller may call it.
-pub fn admit(
-    router: &CallRouter,
-    caller: &Caller,
-    name: &str,
-) -> Result<(ProcedureId, Arc<Procedure>, Option<Arc<Policy>>), SystemError> {
+pub fn admit(router: &CallRouter, caller: &Caller, name: &str) -> Result<Admitted, SystemError> {
     let id = router.admit(name).map_err(|refusal| SystemError::from(&refusal))?;
     let registry = router.registry();
     caller.check_call(&registry, id)?;

@@ -223,7 +223,16 @@ struct PolicyCompiler<'a> {
 }
 
 impl PolicyCompiler<'_> {
-    /// `None`: something is wrong with it, which is told then.
+    fn id(&self, ruleset: Ruleset) -> PolicyId {
+        PolicyId {
+            name: self.definition.policy.get_ref().clone(),
+            pack: self.surroundings.pack.name.clone(),
+            ruleset,
+            full_name: self.full_name(),
+        }
+    }
+
+    /// Compiles the policy. Returns `None` after reporting an error that prevents further checks.
     fn compile(&mut self, ruleset: Ruleset) -> Option<Policy> {
         let mut event = match &self.definition.event {
             Some(event) => self.event(event)?,
@@ -259,12 +268,7 @@ impl PolicyCompiler<'_> {
         self.messages(&mut event.table, http.as_mut(), kafka.as_mut(), &actions);
         self.find_mistakes(&event, &program);
         let policy = Policy {
-            id: PolicyId {
-                name: self.definition.policy.get_ref().clone(),
-                pack: self.surroundings.pack.name.clone(),
-                ruleset,
-                full_name: self.full_name(),
-            },
+            id: self.id(ruleset),
             trigger: Trigger {
                 procedure: self.procedure_name(),
                 is_asked: self.definition.asked_by.is_some(),

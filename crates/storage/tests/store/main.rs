@@ -1,6 +1,8 @@
 //! The store beside a naive model under random work: rows, indexes, views, streams, undo, effects, frozen
 //! views, snapshots.
 
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+
 mod any_schema;
 mod catalog_changes;
 mod compare;
