@@ -33,7 +33,7 @@ fn note(server: &Server, verb: &str, id: u32) -> u16 {
 #[test]
 fn a_full_node_answers_retries_and_recovers_by_freeing_memory() {
     for remedy in [
-        "DELETE FROM ballast WHERE MOD(id, 3) > 0",
+        "DELETE FROM ballast WHERE MOD(id, 3) > 0 LIMIT 2000",
         "ALTER TABLE ballast ALTER USING TTL 1 SECONDS ON COLUMN at",
         "DROP TABLE ballast",
     ] {
@@ -48,8 +48,12 @@ fn a_full_node_answers_retries_and_recovers_by_freeing_memory() {
         })
         .expect("the limit is reached");
         assert_eq!(note(&server, "insert", 1), 200, "a retry returns the stored reply");
-        let reply = sql(&server, remedy);
-        assert_eq!(reply.status, 200, "{remedy}: {}", reply.body);
+        // The size of a transaction is limited, so rows are deleted in batches.
+        let batches = if remedy.starts_with("DELETE") { (step * 250).div_ceil(2000) } else { 1 };
+        for _ in 0..batches {
+            let reply = sql(&server, remedy);
+            assert_eq!(reply.status, 200, "{remedy}: {}", reply.body);
+        }
         wait::until(|| (note(&server, "insert", 2) == 200).then_some(())).expect(remedy);
     }
 }
