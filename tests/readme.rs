@@ -10,7 +10,7 @@ use std::process::Command;
 
 /// The arguments of each `tollgate` command of the quick start that begins so.
 fn commands(first: &str) -> Vec<Vec<String>> {
-    commands_of("README.md", "$ cargo run --release -- ", first)
+    commands_of("README.md", "$ cargo tollgate ", first)
 }
 
 /// The same of any document, where commands begin with `prompt`.

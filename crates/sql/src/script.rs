@@ -19,8 +19,8 @@ use tollgate_schema::{
 };
 
 /// Stack for each word, operator and level of parentheses. Every recursion over the syntax consumes one of
-/// them per level, and the largest level measured in a debug build is 40 KB.
-const LEVEL_STACK_BYTES: usize = 64 << 10;
+/// them per level, and a level of the unoptimized parser has several frames of up to 52 KiB.
+const LEVEL_STACK_BYTES: usize = 128 << 10;
 
 /// The statements of a text that is no DDL.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Drop for Script {
     fn drop(&mut self) {
         let statements = std::mem::take(&mut self.statements);
         // Dropping needs much smaller frames than parsing.
-        with_stack(self.levels / 32, || drop(statements));
+        with_stack(self.levels / 64, || drop(statements));
         self.budget.release(self.bytes);
     }
 }
@@ -184,7 +184,8 @@ fn count_levels(tokens: &[TokenWithSpan]) -> Result<usize> {
             return Err(SqlError::new(ErrorKind::Limit, message).at(*span));
         }
     }
-    Ok(words + deepest)
+    // A parenthesized query takes the most frames.
+    Ok(words + 2 * deepest)
 }
 
 /// Turns each `?` into `$n`, and answers how many parameters there are.

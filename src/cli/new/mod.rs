@@ -139,10 +139,6 @@ tollgate = {dependency}
 [profile.dev.package."*"]
 debug = false
 
-# Without optimization, the SQL parser needs too much stack.
-[profile.dev.package.sqlparser]
-opt-level = 1
-
 [profile.release]
 # Arithmetic overflow aborts the transaction instead of wrapping around.
 overflow-checks = true
