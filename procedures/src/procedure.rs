@@ -11,11 +11,7 @@ use crate::{
     results::{Results, ToResults},
     transaction::{MultiTx, RULES_MAX, Tx},
 };
-use tollgate_schema::{
-    catalog::TableId,
-    codec::params::{ParamError, ParamReader},
-};
-use tollgate_storage::{GroupPrefetch, Store};
+use tollgate_schema::codec::params::{ParamError, ParamReader};
 
 /// Where a procedure runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,12 +30,6 @@ pub enum Kind {
 
 type SingleCode = Box<dyn Fn(&mut Tx<'_>, &[u8], &mut Results<'_>) -> Result<(), Abort> + Send + Sync>;
 type MultiCode = Box<dyn Fn(&mut MultiTx<'_>, &[u8], &mut Results<'_>) -> Result<(), Abort> + Send + Sync>;
-
-/// A hook that runs a few calls ahead of execution and prefetches the row strings and the view group that a
-/// call with these parameters will need. It never affects results; a wrong guess only costs time. `tables`
-/// holds the store's ID for each table of the procedure's schema. While the hook mostly returns `None`, it is
-/// invoked for only a few calls.
-pub type PrefetchHook = fn(store: &Store, tables: &[TableId], parameters: &[u8]) -> Option<GroupPrefetch>;
 
 /// The code of a procedure; its parameters arrive as the bytes the caller sent.
 pub enum Code {
@@ -66,8 +56,6 @@ pub struct Procedure {
     pub reads_tables: Vec<String>,
     /// Whether it looks at the strings of those rows, too.
     pub reads_strings: bool,
-    /// What else a call will look at, seen from those rows.
-    pub prefetch_hint: Option<PrefetchHook>,
     /// Names of its rules: bit n of [`Decision::hits`](crate::transaction::Decision) is the n-th.
     pub rules: Vec<String>,
     pub code: Code,
@@ -86,7 +74,6 @@ impl Procedure {
             is_bounded: false,
             reads_tables: Vec::new(),
             reads_strings: false,
-            prefetch_hint: None,
             rules: Vec::new(),
             code,
         }
@@ -137,12 +124,6 @@ impl Procedure {
     /// others, too.
     pub fn bounded(mut self) -> Procedure {
         self.is_bounded = true;
-        self
-    }
-
-    /// Says what a call will look at beyond [`Procedure::touching`].
-    pub fn foreseeing(mut self, prefetch_hint: PrefetchHook) -> Procedure {
-        self.prefetch_hint = Some(prefetch_hint);
         self
     }
 

@@ -18,7 +18,6 @@ pub mod mask;
 pub mod record;
 pub mod ring;
 pub mod row;
-pub mod short_copy;
 pub mod suggest;
 pub mod task;
 pub mod types;

@@ -8,7 +8,6 @@ use thiserror::Error;
 use crate::{
     catalog::{ColumnDef, TableDef},
     row::{RowRef, Slot, TAIL_NULL},
-    short_copy,
     types::Type,
     value::{
         ConvertError, Decimal, NULL_BIGINT, NULL_DECIMAL, NULL_FLOAT, NULL_INTEGER, NULL_SMALLINT,
@@ -208,7 +207,8 @@ pub fn write(value: &Value, column_type: Type, fixed: &mut Vec<u8>, tail: &mut V
 
 #[inline]
 fn write_tail(bytes: &[u8], tail: &mut Vec<u8>) {
-    short_copy::append_between(tail, (bytes.len() as u32).to_le_bytes(), bytes, []);
+    tail.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
+    tail.extend_from_slice(bytes);
 }
 
 fn write_null(column_type: Type, fixed: &mut Vec<u8>, tail: &mut Vec<u8>) {

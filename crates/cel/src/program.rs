@@ -16,7 +16,7 @@ use crate::{
 use arrayvec::ArrayString;
 use smallvec::SmallVec;
 use std::{borrow::Cow, sync::Arc};
-use tollgate_schema::{short_copy::append_text, value::Value};
+use tollgate_schema::value::Value;
 
 /// Whether a condition holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -253,11 +253,11 @@ impl Program {
             let (Template { words, values }, mut written) = (self.template(id), 0);
             for &(place, node) in values {
                 if written < place as usize {
-                    append_text(out, &words[written..place as usize]);
+                    out.push_str(&words[written..place as usize]);
                     written = place as usize;
                 }
                 if shown_node == Some(node) {
-                    append_text(out, &shown);
+                    out.push_str(&shown);
                     continue;
                 }
                 budget::charge(self.code.weight(node));
@@ -266,7 +266,7 @@ impl Program {
                         shown.clear();
                         shown.push_str(itoa::Buffer::new().format(number));
                         shown_node = Some(node);
-                        append_text(out, &shown);
+                        out.push_str(&shown);
                     }),
                     _ => scope.scalar(node).map(|value| value.append_to(out)),
                 };
@@ -274,7 +274,7 @@ impl Program {
                     out.push_str(UNKNOWN);
                 }
             }
-            append_text(out, &words[written..]);
+            out.push_str(&words[written..]);
         }
     }
 

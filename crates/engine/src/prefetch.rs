@@ -1,8 +1,5 @@
-//! Calls whose turn comes soon: what a group of them will look at is asked of memory before the first one
-//! runs. That is the rows of their keys, then what their procedures foresee from those rows.
-//!
-//! Changes no answer. It never knows: what procedures do, beyond the tables they say they touch and what they
-//! foresee.
+//! Prefetches the rows of a group of calls into the CPU cache before the first one runs, based on the tables
+//! that their procedures declare. Prefetching never affects results.
 
 use crate::{
     call::{Batch, Call, PartitionId, PayloadKind, Target},
@@ -19,10 +16,6 @@ const BYTES_AHEAD: usize = 2048;
 /// How many rows of a history a compiled procedure mostly looks at, and the windows of a policy.
 const PROCEDURE_ROWS: usize = 4;
 const POLICY_ROWS: usize = 32;
-
-/// A hint costs every call some lookups, and only spares time where it foresees something. It is worth that
-/// if one in so many does.
-const HINTS_PER_GAIN_MAX: usize = 8;
 
 /// A call whose turn comes.
 #[derive(Clone, Copy)]
@@ -111,13 +104,11 @@ pub(crate) struct Prefetcher<'a, I> {
     group: Vec<UpcomingCall<'a>>,
     /// Calls of the group that have had their turn.
     done: usize,
-    /// False once the hints of a group have foreseen too little.
-    asks_hints: bool,
 }
 
 impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
     pub(crate) fn new(calls: I) -> Prefetcher<'a, I> {
-        Prefetcher { calls, group: Vec::with_capacity(RowPrefetch::KEYS), done: 0, asks_hints: true }
+        Prefetcher { calls, group: Vec::with_capacity(RowPrefetch::KEYS), done: 0 }
     }
 
     /// A call's turn comes.
@@ -128,7 +119,6 @@ impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
             self.group.clear();
             self.group.extend(self.calls.by_ref().take(RowPrefetch::KEYS));
             prefetch_rows(&self.group, stores);
-            self.asks_hints = self.asks_hints && follow_hints(&self.group, stores);
         }
         self.done += 1;
     }
@@ -145,60 +135,4 @@ fn prefetch_rows<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) {
         call.registered.reads_tables.iter().for_each(|table| rows.add(store, *table, key, extent));
     }
     rows.run();
-}
-
-/// Asks for what the procedures foresee, and answers whether that was worth it.
-#[inline(never)]
-fn follow_hints<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) -> bool {
-    let mut hints = 0;
-    let foreseen = group.iter().filter_map(|call| {
-        let (hint, store) = (call.registered.procedure.prefetch_hint?, stores.store(call.partition?)?);
-        hints += 1;
-        Some((store, hint(store, &call.registered.tables, call.parameters)?))
-    });
-    let foreseen: Vec<_> = foreseen.collect();
-    foreseen.iter().for_each(|(store, group)| store.prefetch_group_row(*group));
-    foreseen.iter().for_each(|(store, group)| store.prefetch_group_strings(*group));
-    hints <= foreseen.len() * HINTS_PER_GAIN_MAX
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::cell::Cell;
-    use tollgate_procedures::{Abort, Procedure, Tx};
-    use tollgate_registry::Registry;
-    use tollgate_schema::catalog::TableId;
-    use tollgate_storage::GroupPrefetch;
-
-    thread_local!(static HINTS: Cell<usize> = const { Cell::new(0) });
-
-    /// It foresees a group for any call with parameters.
-    fn hint(store: &Store, _tables: &[TableId], parameters: &[u8]) -> Option<GroupPrefetch> {
-        HINTS.set(HINTS.get() + 1);
-        parameters.first()?;
-        store.prefetch_group(store.catalog().find("names")?, parameters)
-    }
-
-    fn echo(_tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
-        Ok(id)
-    }
-
-    #[test]
-    fn hints_end_with_the_first_group_in_which_few_foresee_something() {
-        let ddl = "CREATE TABLE cards (id BIGINT NOT NULL, name VARCHAR(9), PRIMARY KEY (id));
-            PARTITION TABLE cards ON COLUMN id;
-            CREATE VIEW names (name, total) AS SELECT name, COUNT(*) FROM cards GROUP BY name;";
-        let procedure = Procedure::single("Echo", ["id"], echo).touching(["cards"]).foreseeing(hint);
-        let registry = Registry::new().schema("test", ddl, vec![procedure]).unwrap();
-        let registered = registry.get(registry.find("Echo").unwrap());
-        let store = Store::new(registry.catalog().clone());
-        for (one_in, expected) in [(16, RowPrefetch::KEYS), (8, 100), (1, 100)] {
-            let parameters = (0..100).map(|call| if call % one_in == 0 { &b"name"[..] } else { b"" });
-            let calls = parameters.map(|parameters| UpcomingCall::in_partition(registered, 0, parameters));
-            let mut prefetcher = Prefetcher::new(calls);
-            (0..100).for_each(|_| prefetcher.advance(&store));
-            assert_eq!(HINTS.take(), expected, "one in {one_in}");
-        }
-    }
 }

@@ -182,13 +182,6 @@ impl Real {
         let Code::Single(code) = &registered.procedure.code else { panic!("of one partition") };
         let mut reply = Vec::new();
         self.now_us += 1;
-        let alerts_before = self.alerts();
-        let foreseen = registered.procedure.prefetch_hint.map(|prefetch_hint| {
-            let group = prefetch_hint(&self.store, &registered.tables, &bytes);
-            group.iter().for_each(|group| self.store.prefetch_group_row(*group));
-            group.iter().for_each(|group| self.store.prefetch_group_strings(*group));
-            group.is_some()
-        });
         let mark = self.store.mark();
         let tx = Tx::new(&mut self.store, &registered.tables, self.now_us, 7);
         let mut tx = tx.asking(registered.rule_evaluator());
@@ -196,20 +189,12 @@ impl Real {
             self.store.rollback_to(mark);
             return Err(abort.to_string());
         }
-        if let Some(foreseen) = foreseen {
-            assert_eq!(foreseen, self.alerts() > alerts_before, "an alert is foreseen: {parameters:?}");
-        }
         if name == "RechargeCard" {
             return Ok((0, String::new()));
         }
         let rows = TableReader::new(&reply[4..]).and_then(|table| table.to_values()).expect("a table");
         let [Value::TinyInt(accepted), Value::Varchar(message)] = &rows[0][..] else { panic!("{rows:?}") };
         Ok((*accepted, message.clone()))
-    }
-
-    /// How many alerts there were.
-    fn alerts(&self) -> u64 {
-        self.store.count(self.table("card_alert_export"))
     }
 
     fn rows(&self, table: &str) -> Vec<Vec<Value>> {

@@ -14,10 +14,7 @@ use crate::{
     tails::Tails,
 };
 use std::{ops::Range, sync::Arc};
-use tollgate_schema::{
-    row::{HISTORY_ROW_BYTES_MAX, RowRef, TAIL_PLACE_BYTES},
-    short_copy,
-};
+use tollgate_schema::row::{HISTORY_ROW_BYTES_MAX, RowRef, TAIL_PLACE_BYTES};
 
 /// Small, because whoever writes to a page that a frozen view still has copies all of it (docs/DESIGN.md).
 pub(crate) const PAGE_BYTES: usize = page_bytes(8 << 10);
@@ -614,7 +611,7 @@ fn write_older(header: &mut [u8], older: ChunkId) {
 
 #[inline]
 fn write_row(stored: &mut [u8], row: RowRef<'_>, tails: &mut Option<Tails>) {
-    short_copy::overwrite(&mut stored[..row.fixed.len()], row.fixed);
+    stored[..row.fixed.len()].copy_from_slice(row.fixed);
     if let Some(tails) = tails {
         stored[row.fixed.len()..].copy_from_slice(&tails.insert(row.tail));
     }

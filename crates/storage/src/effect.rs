@@ -9,7 +9,6 @@ use thiserror::Error;
 use tollgate_schema::{
     catalog::TableId,
     row::{ImageError, RowRef},
-    short_copy,
 };
 
 const PUT: u8 = 1;
@@ -146,7 +145,7 @@ impl Effect<'_> {
         push_head(self, out);
         match *self {
             Effect::Put { row, .. } | Effect::DeleteEqual { row, .. } => push_row(row, out),
-            Effect::PutFixed { fixed, .. } => short_copy::append(out, fixed),
+            Effect::PutFixed { fixed, .. } => out.extend_from_slice(fixed),
             Effect::Delete { key, .. } => out.extend_from_slice(key),
             Effect::Append { timestamp_us, row, .. } => {
                 out.extend_from_slice(&timestamp_us.to_le_bytes());
@@ -159,9 +158,9 @@ impl Effect<'_> {
 
 #[inline(always)]
 fn push_row(row: RowRef<'_>, out: &mut Vec<u8>) {
-    short_copy::append(out, row.fixed);
+    out.extend_from_slice(row.fixed);
     if !row.tail.is_empty() {
-        short_copy::append(out, row.tail);
+        out.extend_from_slice(row.tail);
     }
 }
 

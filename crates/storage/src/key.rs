@@ -10,7 +10,6 @@
 
 use tollgate_schema::{
     row::{RowBuf, RowRef, Slot},
-    short_copy,
     types::Type,
     value::NULL_FLOAT,
 };
@@ -51,7 +50,11 @@ pub fn push_text(value: Option<&[u8]>, key: &mut Vec<u8>) {
     match value {
         None => key.push(0),
         Some(value) if has_zero(value) => push_escaped(value, key),
-        Some(value) => short_copy::append_between(key, [1], value, [0, 0]),
+        Some(value) => {
+            key.push(1);
+            key.extend_from_slice(value);
+            key.extend_from_slice(&[0, 0]);
+        }
     }
 }
 

@@ -7,7 +7,6 @@ use crate::{
 };
 use tollgate_schema::{
     row::{RowRef, Slot},
-    short_copy,
     types::Type,
 };
 
@@ -78,7 +77,7 @@ impl Keying {
             Some((offset, width)) => {
                 assert!(encoded.len() == width, "a key of {} bytes, not {width}", encoded.len());
                 let mut value = [0; 8];
-                short_copy::overwrite(&mut value[..width], encoded);
+                value[..width].copy_from_slice(encoded);
                 let value = (i64::from_be_bytes(value) ^ i64::MIN) >> (64 - 8 * width as u32);
                 probe_integer(offset, width, value)
             }

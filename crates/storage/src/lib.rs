@@ -69,7 +69,7 @@ pub use guard::{Scope, TokenColumns};
 pub use history::History;
 pub use pages::{PageNumber, TablePages};
 pub use partition::{IndexRange, Store};
-pub use prefetch::{Extent, GroupPrefetch, KeyTag, RowPrefetch};
+pub use prefetch::{Extent, KeyTag, RowPrefetch};
 pub use preparation::Preparation;
 pub use read_snapshot::ReadSnapshot;
 pub use slices::{HistorySlice, SliceCursor};

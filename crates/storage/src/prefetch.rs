@@ -1,7 +1,7 @@
 //! Prefetching of rows and view groups by key. It affects speed only, never results.
 
 use crate::{
-    RowId, Store,
+    Store,
     chunks::ChunkId,
     cpu_cache::{BATCH_KEYS, prefetch_bytes, prefetch_entry},
     hashed_rows::HashedRows,
@@ -14,7 +14,7 @@ use tollgate_schema::{catalog::TableId, row::RowRef};
 
 /// A group of a materialized view that is about to be updated.
 #[derive(Clone, Copy, Debug)]
-pub struct GroupPrefetch {
+pub(crate) struct GroupPrefetch {
     view: TableId,
     tag: u32,
 }
@@ -121,21 +121,7 @@ impl Store {
         prefetch_entry(self.table(table).rows().ids(), tag);
     }
 
-    /// Asks for the strings of a row whose fixed part is here.
-    #[inline]
-    pub fn prefetch_strings(&self, table: TableId, row: RowId) {
-        prefetch_bytes(self.row(table, row).tail);
-    }
-
-    /// Asks for what looking up that group, in the encoding of [`crate::key`], looks at first. `None` when
-    /// the view's rows are not stored.
-    #[inline]
-    pub fn prefetch_group(&self, view: TableId, group: &[u8]) -> Option<GroupPrefetch> {
-        let tag = self.stored_view(view)?.prefetch(group);
-        Some(GroupPrefetch { view, tag })
-    }
-
-    /// The same for the groups that a row of a stream will be counted in, which are added to `groups`.
+    /// Prefetches the hash entries of the view groups for a stream row, and adds the groups to `groups`.
     pub(crate) fn prefetch_groups_of(
         &mut self,
         stream: TableId,
@@ -148,15 +134,15 @@ impl Store {
         }
     }
 
-    /// Asks for the group's row: some time after [`Store::prefetch_group`].
+    /// Asks for the group's row: some time after [`Store::prefetch_groups_of`].
     #[inline]
-    pub fn prefetch_group_row(&self, group: GroupPrefetch) {
+    pub(crate) fn prefetch_group_row(&self, group: GroupPrefetch) {
         self.stored_view(group.view).iter().for_each(|view| view.prefetch_row(group.tag));
     }
 
     /// Asks for the strings of the group's row: some time after [`Store::prefetch_group_row`].
     #[inline]
-    pub fn prefetch_group_strings(&self, group: GroupPrefetch) {
+    pub(crate) fn prefetch_group_strings(&self, group: GroupPrefetch) {
         self.stored_view(group.view).iter().for_each(|view| view.prefetch_strings(group.tag));
     }
 

@@ -9,10 +9,7 @@ use crate::{
     tails::Tails,
     written::{WrittenRow, WrittenRows},
 };
-use tollgate_schema::{
-    row::{RowRef, TAIL_PLACE_BYTES},
-    short_copy,
-};
+use tollgate_schema::row::{RowRef, TAIL_PLACE_BYTES};
 
 /// Of a page of rows.
 const PAGE_BYTES: usize = page_bytes(4096);
@@ -416,7 +413,7 @@ impl Rows {
             page[at + pages.width..][..TAIL_PLACE_BYTES].copy_from_slice(&tail);
         }
         if pages.width_away == 0 {
-            short_copy::overwrite(&mut page[at..at + pages.width], row.fixed);
+            page[at..at + pages.width].copy_from_slice(row.fixed);
         }
         pages.count += 1;
         Some(id)

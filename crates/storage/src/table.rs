@@ -17,7 +17,6 @@ use std::sync::Arc;
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
     row::{RowRef, Slot},
-    short_copy,
 };
 
 #[derive(Debug)]
@@ -195,7 +194,7 @@ impl Table {
             self.totals.insert(RowRef { fixed, tail: old.tail }, &self.body);
             self.totals.remove(old, &self.body);
         }
-        short_copy::overwrite(self.rows_mut().rows.pages.fixed_mut(id), fixed);
+        self.rows_mut().rows.pages.fixed_mut(id).copy_from_slice(fixed);
     }
 
     /// Takes a row's entries out, after the row itself.

@@ -14,7 +14,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
 };
-use tollgate_schema::{row::TAIL_PLACE_BYTES, short_copy};
+use tollgate_schema::row::TAIL_PLACE_BYTES;
 
 /// Of a page of slots: wider than a page of rows, as a slot may be.
 const PAGE_BYTES: usize = page_bytes(16 << 10);
@@ -200,7 +200,7 @@ impl Tails {
             let of = &mut self.classes[class];
             if let Some((page, slot)) = of.allocate(size) {
                 let at = slot * size;
-                short_copy::overwrite(&mut of.pages.page_mut(page)[at..at + len], tail);
+                of.pages.page_mut(page)[at..at + len].copy_from_slice(tail);
                 return TailLocation { class, page, slot, len, version }.bytes();
             }
         }

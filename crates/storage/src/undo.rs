@@ -2,7 +2,7 @@
 //! from the front when a block is committed. Knows nothing of how a change is undone.
 
 use crate::cpu_cache::prefetch_behind;
-use tollgate_schema::{catalog::TableId, short_copy};
+use tollgate_schema::catalog::TableId;
 
 /// Capacity that the undo and effect buffers keep after a large transaction.
 const BUFFER_BYTES_RETAINED: usize = 256 << 10;
@@ -86,7 +86,7 @@ impl UndoLog {
         prefetch_behind(&self.bytes);
         for part in parts {
             if !part.is_empty() {
-                short_copy::append(&mut self.bytes, part);
+                self.bytes.extend_from_slice(part);
             }
         }
         let [low, high] = table.to_le_bytes();

@@ -119,15 +119,7 @@ impl View {
         Some(stored)
     }
 
-    /// Asks for what looking up the group with that encoding looks at first; the group's tag.
-    #[inline]
-    pub(crate) fn prefetch(&self, group: &[u8]) -> u32 {
-        let tag = self.keying.probe_encoded(group).tag;
-        prefetch_entry(&self.ids, tag);
-        tag
-    }
-
-    /// The same for the group of a source row, if the view counts that row.
+    /// Prefetches the hash entry of the row's group, and returns its tag.
     pub(crate) fn prefetch_for(&mut self, row: RowRef<'_>) -> Option<u32> {
         let row = self.plan.admit(row, &mut self.computed).ok().flatten()?;
         self.plan.begin(row, &mut self.image);

@@ -52,22 +52,18 @@ fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::single("ValidateEntry", TAP, validate_entry::validate_entry)
             .bounded()
-            .touching(["cards", "card_events"])
-            .foreseeing(validate_entry::prefetch_hint),
+            .touching(["cards", "card_events"]),
         Procedure::single("ProcessExit", TAP, process_exit::process_exit).bounded().touching(["card_events"]),
         Procedure::single("RechargeCard", ["card_id", "amount", "station_id"], recharge_card::recharge_card)
             .bounded()
-            .touching(["cards"])
-            .foreseeing(recharge_card::prefetch_hint),
+            .touching(["cards"]),
     ]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::SmallRng};
-    use tollgate_schema::{codec::params::ParamWriter, ddl, fingerprint::fingerprint, value::Value};
-    use tollgate_storage::Store;
+    use tollgate_schema::{ddl, fingerprint::fingerprint};
 
     /// Data directories outlive binaries: this number may change only with the versions of blocks and
     /// sections.
@@ -75,34 +71,5 @@ mod tests {
     fn the_metro_has_the_fingerprint_it_always_had() {
         let catalog = ddl::parse(metro::DDL).expect("the metro's schema");
         assert_eq!(fingerprint(&catalog), 0x8eb0_8e8d);
-    }
-
-    /// Parameters are looked at before anybody has checked them.
-    #[test]
-    fn whatever_the_parameters_are_looking_ahead_does_not_panic() {
-        let registry = registry();
-        let store = Store::new(registry.catalog().clone());
-        let mut rng = SmallRng::seed_from_u64(8);
-        let mut good = Vec::new();
-        let mut writer = ParamWriter::new(&mut good);
-        for value in [Value::Integer(1), Value::BigInt(1), Value::Integer(1), Value::Null, Value::Null] {
-            writer.put_value(&value);
-        }
-        writer.finish();
-        for name in ["ValidateEntry", "RechargeCard"] {
-            let registered = registry.get(registry.find(name).expect("it is registered"));
-            let prefetch_hint = registered.procedure.prefetch_hint.expect("it looks ahead");
-            for _ in 0..20_000 {
-                let mut bytes = good.clone();
-                bytes.truncate(rng.random_range(0..=bytes.len()));
-                for _ in 0..rng.random_range(0..3) {
-                    if let Some(byte) = rng.random_range(0..bytes.len() + 1).checked_sub(1) {
-                        bytes[byte] = rng.random();
-                    }
-                }
-                let foreseen = prefetch_hint(&store, &registered.tables, &bytes);
-                assert!(foreseen.is_none() || name == "RechargeCard", "there is no card to tell anybody of");
-            }
-        }
     }
 }

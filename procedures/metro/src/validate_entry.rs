@@ -1,7 +1,7 @@
 //! `ValidateEntry(card_id, date_time, station_id, activity_code, amount)`: may this card pass the gate?
 
 use crate::{
-    metro::{CardAlertExport, CardEvents, Fraud, ReadTables, Tables},
+    metro::{CardAlertExport, CardEvents, Fraud, Tables},
     recharge_card::alert,
     tap::{self, ACCEPTED, Answer, ENTRY, FRAUD, REJECTED},
 };
@@ -9,8 +9,8 @@ use tollgate_procedures::{
     abort::Abort,
     transaction::{Decision, Outcome, SCORE_MAX, Tx},
 };
-use tollgate_schema::{catalog::TableId, codec::ParamReader, value::Value};
-use tollgate_storage::{GroupPrefetch, RowId, Store, typed::Access};
+use tollgate_schema::value::Value;
+use tollgate_storage::{RowId, typed::Access};
 
 pub(crate) const PAY_PER_RIDE: i8 = 0;
 
@@ -103,25 +103,6 @@ fn fraud(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Result<Option<usize>, Abort> 
     ];
     let hit = policy.first_hit(tx, &event, tap.at_us)?;
     Ok(hit.filter(|hit| matches!(hit.outcome, Outcome::Block | Outcome::Reject)).map(|hit| hit.rule))
-}
-
-/// An alert takes the card's strings and is counted for the card and the station.
-pub(crate) fn prefetch_hint(store: &Store, tables: &[TableId], parameters: &[u8]) -> Option<GroupPrefetch> {
-    let mut reader = ParamReader::new(parameters).ok()?;
-    let card_id = i32::try_from(reader.take_integer()?).ok()?;
-    reader.take_integer()?;
-    let station_id = i16::try_from(reader.take_integer()?).ok()?;
-    let tables = ReadTables::new(store, tables);
-    let row = tables.cards().find(card_id)?;
-    let card = tables.cards().peek(row);
-    let station = tables.stations().find(station_id)?;
-    // The balance comes first: it is mostly enough, and the processor can guess that.
-    let is_short = card.balance() < i32::from(tables.stations().peek(station).fare());
-    if !is_short || card.card_type() != PAY_PER_RIDE || card.notify() == 0 || card.enabled() == 0 {
-        return None;
-    }
-    tables.cards().prefetch_strings(row);
-    tables.card_export_stats().prefetch(card_id, tables.stations().at(station).name())
 }
 
 /// `ride`: the number of an accepted entry, or of the [`Check`] that a rejected one failed; else 0.

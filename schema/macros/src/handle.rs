@@ -96,12 +96,6 @@ impl Table<'_> {
                 body: quote!(self.find(#(#arguments),*).map(|row| self.at(row))),
                 call: quote!(get(#(#arguments),*)),
             },
-            Method {
-                doc: "Asks for the strings of a row that was found, so that they are here when they are read.",
-                signature: quote!(prefetch_strings(self, row: __schema::store::RowId)),
-                body: quote!(self.store.prefetch_strings(self.id, row)),
-                call: quote!(prefetch_strings(row)),
-            },
         ]
     }
 
@@ -179,18 +173,7 @@ impl Table<'_> {
             },
             call: quote!(get(#(#arguments,)* __look)),
         };
-        let prefetch = Method {
-            doc: "Asks for a group that is about to be counted, if the view's rows are stored.",
-            signature: quote! {
-                prefetch(self, #parameters) -> ::core::option::Option<__schema::store::GroupPrefetch>
-            },
-            body: quote! {
-                #encode
-                self.store.prefetch_group(self.id, &__key)
-            },
-            call: quote!(prefetch(#(#arguments),*)),
-        };
-        vec![get, prefetch]
+        vec![get]
     }
 
     fn writes(&self) -> TokenStream {

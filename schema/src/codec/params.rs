@@ -7,10 +7,7 @@ use super::{
     cursor::{CodecError, Cursor},
     value::{self, RawParam},
 };
-use crate::{
-    short_copy,
-    value::{Decimal, NULL_BIGINT, NULL_INTEGER, NULL_SMALLINT, NULL_TINYINT, Value},
-};
+use crate::value::{Decimal, NULL_BIGINT, NULL_INTEGER, NULL_SMALLINT, NULL_TINYINT, Value};
 
 /// Why a parameter could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -275,7 +272,8 @@ impl<'a> ParamWriter<'a> {
 
     #[inline(always)]
     fn put<const N: usize>(&mut self, code: i8, bytes: [u8; N]) -> &mut Self {
-        short_copy::append_between(self.out, [code as u8], &[], bytes);
+        self.out.push(code as u8);
+        self.out.extend_from_slice(&bytes);
         self.count += 1;
         self
     }
@@ -339,7 +337,8 @@ impl<'a> ParamWriter<'a> {
     #[inline(always)]
     fn put_string(&mut self, code: i8, bytes: &[u8]) -> &mut Self {
         let [a, b, c, d] = i32::try_from(bytes.len()).expect("a value fits a message").to_be_bytes();
-        short_copy::append_between(self.out, [code as u8, a, b, c, d], bytes, []);
+        self.out.extend_from_slice(&[code as u8, a, b, c, d]);
+        self.out.extend_from_slice(bytes);
         self.count += 1;
         self
     }

@@ -188,7 +188,8 @@ pub fn put_null(out: &mut Vec<u8>, code: i8) -> bool {
 #[inline]
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     assert!(bytes.len() <= i32::MAX as usize, "a value longer than any message");
-    crate::short_copy::append_between(out, (bytes.len() as i32).to_be_bytes(), bytes, []);
+    out.extend_from_slice(&(bytes.len() as i32).to_be_bytes());
+    out.extend_from_slice(bytes);
 }
 
 /// Appends an int32 length and the text's bytes; `None` as length -1.

@@ -6,7 +6,6 @@ use std::ops::Range;
 use tollgate_procedures::parameter::{ParameterError, value_of};
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
-    short_copy::append_text,
     types::Type,
     value::Value,
 };
@@ -37,7 +36,7 @@ fn take_as_declared(reader: &mut ParamReader<'_>, column_type: Type, value: &mut
             let text = rest.take_str().filter(|text| text.len() <= max as usize && !text.starts_with('\\'));
             text.inspect(|text| {
                 known.clear();
-                append_text(known, text);
+                known.push_str(text);
                 *reader = rest;
             })
             .is_some()

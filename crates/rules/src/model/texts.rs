@@ -3,7 +3,6 @@
 use rustc_hash::FxBuildHasher;
 use serde::{Serialize, Serializer};
 use std::hash::BuildHasher as _;
-use tollgate_schema::short_copy::append_text;
 
 /// Of all reasons of a decision together, and of its text for the customer. They may repeat what the caller
 /// has sent, and a decision has to fit the row that keeps it.
@@ -104,7 +103,7 @@ impl Texts {
 
     #[inline]
     pub fn push(&mut self, text: &str) {
-        append_text(&mut self.all, text);
+        self.all.push_str(text);
         self.end_text();
     }
 

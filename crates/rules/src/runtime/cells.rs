@@ -6,7 +6,6 @@ use crate::model::{OutputField, Texts, push_hex};
 use std::{borrow::Cow, fmt::Write as _};
 use tollgate_schema::{
     record::{ColumnWriter, RowError},
-    short_copy::append_text,
     types::Type,
     value::Value,
 };
@@ -128,10 +127,10 @@ fn push_json<'a>(mut texts: impl Iterator<Item = &'a str>, are_plain: bool, out:
     }
     let Some(first) = texts.next() else { return out.push_str("[]") };
     out.push_str("[\"");
-    append_text(out, first);
+    out.push_str(first);
     for text in texts {
         out.push_str("\",\"");
-        append_text(out, text);
+        out.push_str(text);
     }
     out.push_str("\"]");
 }
