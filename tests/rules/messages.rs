@@ -22,7 +22,7 @@ fn start(packs: &[&str]) -> Server {
 }
 
 fn fixture(name: &str) -> String {
-    fs::read_to_string(folder("../tests/messages").join(name)).expect("a message")
+    fs::read_to_string(folder("../../crates/registry/tests/messages").join(name)).expect("a message")
 }
 
 /// A 0100 with the card's number, an amount, a time and a trace number.
