@@ -4,7 +4,7 @@ use super::{CARDS, load, sql};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask, failovers, report, transfer},
-    http,
+    files, http,
     kafka_client::KafkaClient,
     line, programs, wait,
 };
@@ -31,15 +31,8 @@ fn post(node: &Server, path: &str, body: &Json) -> Json {
 fn tables_rules_and_message_schemas_go_from_leader_to_leader_and_into_a_backup() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[1]);
-    // A deployment writes to its folder, so it must not run in the source tree.
     let directory = tempfile::tempdir().unwrap();
-    let copy = directory.path().join("bonus");
-    fs::create_dir(&copy).unwrap();
-    for file in
-        fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus")).unwrap().flatten()
-    {
-        fs::copy(file.path(), copy.join(file.file_name())).unwrap();
-    }
+    let copy = files::copy_pack("bonus", directory.path());
     ask(&cluster.nodes[2], &["rules", "deploy", copy.to_str().unwrap()]);
     for (round, leader) in ["0", "1", "2", "0"].into_iter().enumerate() {
         cluster.leader();

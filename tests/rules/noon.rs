@@ -5,7 +5,7 @@ use super::folder;
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, ask, failovers, report},
-    http, line, wait,
+    files, http, line, wait,
 };
 use serde_json::{Value as Json, json};
 use std::fs;
@@ -217,7 +217,7 @@ fn a_leader_neither_drops_the_four_eyes_of_another_member_nor_goes_by_a_token_ke
         ("four_eyes = false\ntoken_key_file = 'key'", "printf %040d 1 >key; printf %040d 2 >other");
     let (analyst, mut cluster) =
         (Analyst::new(), Cluster::start(&Settings { keys, shell, ..Settings::default() }));
-    let (leader, bank) = (cluster.leader(), folder("bank"));
+    let leader = cluster.leader();
     let other = &mut cluster.nodes[(leader + 1) % 3];
     other.kill();
     other.change_config("four_eyes = false", "four_eyes = true");
@@ -232,9 +232,11 @@ fn a_leader_neither_drops_the_four_eyes_of_another_member_nor_goes_by_a_token_ke
     analyst.rules(node, "deploy ~/wallet --author ann", "is proposed");
     analyst.rules(node, "deploy ~/wallet --author bob", "in force");
     assert!(!node.connect().call("@AdHoc", &[Value::from("DROP PACK wallet")]).unwrap().is_success());
+    let directory = tempfile::tempdir().unwrap();
+    let copy = files::copy_pack("bank", directory.path());
     let deploy = |author| {
         let words = ["rules", "deploy", "--author", author, "--http", &node.http.to_string()];
-        node.command(&words).arg(&bank).output().unwrap()
+        node.command(&words).arg(&copy).output().unwrap()
     };
     deploy("ann");
     let refusal = String::from_utf8(deploy("bob").stderr).unwrap();

@@ -1,7 +1,10 @@
 //! Files: what a server has in them, and the limit of open ones, which many systems set lower than a test
 //! with a thousand sockets needs.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 /// Raises this process's limit, and with it that of the servers it starts from now on.
 pub(crate) fn allow_open(count: u64) {
@@ -34,4 +37,16 @@ pub(crate) fn contents(path: &Path) -> String {
         Ok(entries) => entries.flatten().map(|entry| contents(&entry.path())).collect(),
         Err(_) => String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned(),
     }
+}
+
+/// Copies a shipped pack into `directory` and returns the copy. `rules deploy` writes to its folder, so it
+/// must not run in the source tree.
+pub(crate) fn copy_pack(name: &str, directory: &Path) -> PathBuf {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("procedures/packs").join(name);
+    let copy = directory.join(name);
+    fs::create_dir(&copy).unwrap();
+    for (file, text) in tollgate_config::packs::read(&source).unwrap().files {
+        fs::write(copy.join(file), text).unwrap();
+    }
+    copy
 }

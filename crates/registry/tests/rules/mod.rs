@@ -39,8 +39,10 @@ use tollgate_schema::{
 /// The files of a pack below `procedures/packs`.
 fn pack(name: &str) -> PackDef {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../procedures/packs").join(name);
-    let files = std::fs::read_dir(folder).expect("the pack is there").map(|entry| {
-        let path = entry.expect("an entry").path();
+    let entries = std::fs::read_dir(folder).expect("the pack is there").map(Result::unwrap);
+    // `rules deploy` leaves a hidden file in the folder.
+    let files = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')).map(|entry| {
+        let path = entry.path();
         let name = path.file_name().expect("a name").to_string_lossy().into_owned();
         (name, std::fs::read_to_string(path).expect("a text"))
     });
