@@ -43,7 +43,7 @@ use view::View;
 #[command(after_help = EXAMPLES)]
 pub(super) struct PaymentsDemo {
     /// Payments a second over HTTP, or max
-    #[arg(long, value_name = "N", default_value = "1000", value_parser = workload::rate)]
+    #[arg(long, value_name = "N", default_value = "200", value_parser = workload::rate)]
     rate: Rate,
     /// Payments a second over Kafka
     #[arg(long, value_name = "N", default_value_t = 100.0, value_parser = options::positive)]
