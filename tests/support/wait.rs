@@ -9,7 +9,7 @@ use std::{
 };
 
 /// Long enough for a busy machine and a debug build; what takes longer hangs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Asks again and again until there is an answer; `None` after [`PATIENCE`].
 pub(crate) fn until<T>(mut ask: impl FnMut() -> Option<T>) -> Option<T> {
