@@ -36,7 +36,7 @@ impl Consensus {
 
     /// A beat may have waited in a socket while this process stood still, and only the leader's clock tells.
     pub(super) fn note_beat(&mut self, from: u64, beat: &Heartbeat) {
-        // Only a member with a tenure names the members, and only it knows all that is committed.
+        // Only an active leader sends the member list, and only it knows the latest commit index.
         if self.leader() == Some(from) && !beat.members.is_empty() {
             let way_us = u64::try_from(self.now.wall_us.saturating_sub(beat.wall_us)).unwrap_or(0);
             let left_us = self.now.steady_us.saturating_sub(way_us);

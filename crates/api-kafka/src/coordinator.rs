@@ -81,7 +81,7 @@ impl Coordinator {
                     continue;
                 };
                 if let Err(error) = self.ask(|groups| groups.restore(&group, &state, now_ms())) {
-                    // Its members will find out with their next heartbeat, and join anew.
+                    // Its members detect this on their next heartbeat and rejoin.
                     tracing::error!(group, %error, "a consumer group could not be brought back");
                     continue;
                 }
@@ -126,7 +126,7 @@ impl Coordinator {
 
     fn answer(&self, waiter: u64, answered: GroupResponse) {
         if let Some(sender) = self.waiting.lock().remove(&waiter) {
-            // Whoever waited may have gone.
+            // The waiting client may have disconnected.
             let _ = sender.send(answered);
         }
     }
