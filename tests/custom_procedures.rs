@@ -1,4 +1,4 @@
-//! What a crate with procedures of its own can write, and what `docs/PROCEDURES.md` shows of it: a café's
+//! What a crate with procedures of its own can write, and what `docs/guides/stored-procedures.md` shows of it: a café's
 //! vouchers.
 
 use tollgate::{prelude::*, testing::Database};

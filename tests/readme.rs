@@ -1,4 +1,4 @@
-//! What README.md and docs/PROCEDURES.md tell a reader to type, typed; and the code they show, found in the
+//! What README.md and docs/guides/stored-procedures.md tell a reader to type, typed; and the code they show, found in the
 //! programs it is from.
 
 use crate::support::{
@@ -58,7 +58,7 @@ fn commands_that_are_named_are_there() {
 #[test]
 fn the_code_is_from_programs_that_are_built() {
     let programs = ["examples/own_procedure.rs", "tests/custom_procedures.rs"].map(read);
-    for document in ["README.md", "docs/PROCEDURES.md"] {
+    for document in ["README.md", "docs/guides/stored-procedures.md"] {
         let code = blocks(document, "rust");
         assert!(!code.is_empty(), "{document}");
         for block in code {

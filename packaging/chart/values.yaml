@@ -27,7 +27,7 @@ users:
   secretName: ""
 
 # Secrets of yours with the keys tls.crt, tls.key and ca.crt, as cert-manager writes them. Empty: the chart
-# makes them, good for ten years, and keeps them over upgrades. docs/INSTALL.md lists the names they need.
+# makes them, good for ten years, and keeps them over upgrades. docs/getting-started/installation.md lists the names they need.
 tls:
   # For the four ports of clients.
   secretName: ""

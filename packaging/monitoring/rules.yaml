@@ -43,7 +43,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A node of {{ $labels.job }} is silent or behind; the next failure may stop all decisions."
-          description: "`tollgate cluster status` names it. Start it, or replace it (docs/CLUSTER.md)."
+          description: "`tollgate cluster status` names it. Start it, or replace it (docs/operations/cluster.md)."
       - alert: TollgateFrequentElections
         expr: max by (job) (changes(tollgate_cluster_term[15m])) > 5
         labels: { severity: warning }
@@ -119,7 +119,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} found a damaged snapshot when it started."
-          description: "Nothing is lost, but have its disk looked at (docs/OPERATIONS.md)."
+          description: "Nothing is lost, but have its disk looked at (docs/operations/server.md)."
       - alert: TollgateExportStopped
         expr: min by (job, export) (tollgate_export_running) == 0
         for: 5m
@@ -132,14 +132,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Rows were trimmed before the export {{ $labels.export }} could send them."
-          description: "Bring its target back, and raise backlog_rows_max (docs/export.md)."
+          description: "Bring its target back, and raise backlog_rows_max (docs/guides/kafka-export.md)."
       - alert: TollgateBackupBehind
         expr: time() - max by (job) (tollgate_backup_last_success_timestamp_seconds) > 300
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The continuous backup of {{ $labels.job }} is more than five minutes behind."
-          description: "The leader's log says why. What was decided since would be lost with the nodes' disks (docs/BACKUP.md)."
+          description: "The leader's log says why. What was decided since would be lost with the nodes' disks (docs/operations/backup.md)."
       - alert: TollgateLoginsRefused
         expr: sum by (job) (rate(tollgate_logins_refused_total[5m])) > 1
         for: 5m
@@ -153,4 +153,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Events at {{ $labels.instance }} do not get into the audit trail."
-          description: "They wait in memory, up to a bound. Look whether the node has a leader and writes are taken (docs/SECURITY.md)."
+          description: "They wait in memory, up to a bound. Look whether the node has a leader and writes are taken (docs/operations/security.md)."

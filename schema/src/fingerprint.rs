@@ -1,5 +1,5 @@
 //! Tells whether the positions in blocks and snapshots mean what this binary means by them: one number of a
-//! catalogue (`docs/FORMAT.md`, "Fingerprint of a catalogue"). Pure.
+//! catalogue (`docs/internals/storage-format.md`, "Fingerprint of a catalogue"). Pure.
 
 use crate::{
     catalog::{Catalog, TableDef, TableKind, TableOrganization},

@@ -171,7 +171,7 @@ impl Role {
         match self.action {
             RoleAction::List(api) => api.print(&api.get(&path(&["roles"]))?, |answer| {
                 let roles = table(items(&answer["roles"]), &["name", "built_in", "grants"]);
-                format!("{roles}\nPermissions (docs/SECURITY.md): {}", cell(&answer["permissions"]))
+                format!("{roles}\nPermissions (docs/operations/security.md): {}", cell(&answer["permissions"]))
             }),
             RoleAction::Set { role: Name { name, api }, grants } => {
                 let answer = api.post(&path(&["roles", &name]), &json!({ "grants": grants }))?;

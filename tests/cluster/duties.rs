@@ -186,7 +186,7 @@ fn a_producer_and_a_consumer_group_go_on_across_failovers() {
     let producer: BaseProducer =
         config.clone().set("enable.idempotence", "true").set("batch.num.messages", "5").create().unwrap();
     config.set("group.id", "alerts").set("auto.offset.reset", "earliest").set("enable.auto.commit", "false");
-    // librdkafka 2.12 does not ask again for metadata that a join waits for: docs/CLUSTER.md.
+    // librdkafka 2.12 does not ask again for metadata that a join waits for: docs/operations/cluster.md.
     config.set("topic.metadata.refresh.interval.ms", "2000");
     let consumer: BaseConsumer = config.create().unwrap();
     consumer.subscribe(&["CARD_ALERT_EXPORT"]).unwrap();

@@ -68,7 +68,7 @@ fn deploy(server: SocketAddr, folder: &Path, from: &str, to: &str) {
     assert_eq!(reply.status, 200, "{}", reply.body);
 }
 
-/// What docs/RULES_AT_NOON.md begins with.
+/// What docs/guides/rule-lifecycle.md begins with.
 fn ask_about_last_month(directory: &Path, server: SocketAddr) {
     let rules = |words: &str| {
         let line = format!("rules {words} --json --http {server}");

@@ -1,4 +1,4 @@
-//! Runs the Python, Java and curl clients of `examples/` and `docs/PROCEDURES.md`.
+//! Runs the Python, Java and curl clients of `examples/` and `docs/guides/stored-procedures.md`.
 
 use crate::compat::tools::{self, Java};
 use crate::support::{Server, Settings, documents::blocks, line, programs};
@@ -47,7 +47,7 @@ fn curl() {
 #[test]
 fn the_callers_of_the_page_on_procedures() {
     let server = Server::with(&Settings::example("own_procedure"));
-    let page = "docs/PROCEDURES.md";
+    let page = "docs/guides/stored-procedures.md";
     let curl = blocks(page, "sh").concat().replace("127.0.0.1:8080", &server.http.to_string());
     let printed = programs::run(Command::new("bash").args(["-e", "-c", &curl]));
     assert!(printed.contains("\"1.500000000000\""), "{printed}");

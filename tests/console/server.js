@@ -1,4 +1,4 @@
-// The console's files and made-up payments, by HTTP as docs/HTTP.md has it: for the tests, and for whoever
+// The console's files and made-up payments, by HTTP as docs/reference/http-api.md has it: for the tests, and for whoever
 // changes the console. `node tests/console/server.js 8090` serves them; a change of a file is there at the
 // next load.
 

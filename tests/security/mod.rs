@@ -1,4 +1,4 @@
-//! Who comes in and what he may do, on every port of real servers. docs/SECURITY.md names these tests beside
+//! Who comes in and what he may do, on every port of real servers. docs/operations/security.md names these tests beside
 //! what they prove.
 
 mod audit;

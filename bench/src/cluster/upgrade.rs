@@ -36,7 +36,7 @@ fn upgrade(place: &str, history: History, rate: f64, options: &Options) -> anyho
     let mut trio = LocalCluster::start(options)?;
     let leader = trio.leader()?;
     run.fill(place, &mut trio.nodes, leader)?;
-    // docs/UPGRADE.md advises it.
+    // docs/operations/upgrade.md advises it.
     trio.take_snapshots()?;
     let (mut slowest_ms, mut failed, mut decisions) = (0.0_f64, 0, plan.history.taps);
     let mut step = |name: String, through, work: &mut (dyn FnMut() -> anyhow::Result<()> + Send)| {

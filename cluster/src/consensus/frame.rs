@@ -1,4 +1,4 @@
-//! What members send each other once they know who the other is (docs/FORMAT.md, "Between nodes"). The
+//! What members send each other once they know who the other is (docs/internals/storage-format.md, "Between nodes"). The
 //! transport puts a length before each frame.
 
 use bytes::Bytes;

@@ -40,7 +40,7 @@ pub enum LogError {
     #[error(
         "the log is damaged: {reason} (file {path}, offset {offset}). \
          Acknowledged data may be lost, so this node must not start. If a majority of its cluster is intact, start \
-         it with an empty data directory; otherwise restore a backup (`tollgate restore`, docs/BACKUP.md)"
+         it with an empty data directory; otherwise restore a backup (`tollgate restore`, docs/operations/backup.md)"
     )]
     Corrupt {
         /// The file.

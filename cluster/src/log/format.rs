@@ -1,4 +1,4 @@
-//! The bytes of the node log, version 1 (docs/FORMAT.md). Pure: bytes in, values out; any bytes may come in.
+//! The bytes of the node log, version 1 (docs/internals/storage-format.md). Pure: bytes in, values out; any bytes may come in.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, HardState};

@@ -1,4 +1,4 @@
-//! The node log: one durable log for all raft groups of a node (docs/FORMAT.md, "Node log").
+//! The node log: one durable log for all raft groups of a node (docs/internals/storage-format.md, "Node log").
 //!
 //! In reading order: `batch` is what is appended, `format` how it looks on disk, `segment` the files,
 //! `writer` appends and recycles, `recover` reads everything back at start, `view` shows one group's

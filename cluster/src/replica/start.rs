@@ -15,7 +15,7 @@ pub enum StartError {
     /// The log no longer has entries that no snapshot holds.
     #[error(
         "group {group}: the log begins behind entry {log_start}, the newest valid snapshot holds entries \
-         up to {snapshot}: restore a backup (`tollgate restore`, docs/BACKUP.md), or remove the data and join \
+         up to {snapshot}: restore a backup (`tollgate restore`, docs/operations/backup.md), or remove the data and join \
          under a new member id"
     )]
     SnapshotMissing {
@@ -30,7 +30,7 @@ pub enum StartError {
     #[error(
         "group {group}: there is a snapshot at {snapshot}, but the log has no record of the group: the log was \
          lost, so this member must not go on under its id; restore a backup (`tollgate restore`, \
-         docs/BACKUP.md), or remove the data and join under a new member id"
+         docs/operations/backup.md), or remove the data and join under a new member id"
     )]
     LogMissing {
         /// The group.
@@ -44,7 +44,7 @@ pub enum StartError {
         "group {group}: the snapshot holds entries up to {snapshot}, the log ends at {log_end}: part of the log \
          is missing, or these are files of different moments, as in a copy of a running node's directory. \
          Nothing was changed. Copy a directory only while its node is stopped, back up a running one with \
-         `tollgate backup`, and restore that with `tollgate restore` (docs/BACKUP.md)"
+         `tollgate backup`, and restore that with `tollgate restore` (docs/operations/backup.md)"
     )]
     SnapshotAhead {
         /// The group.
@@ -57,7 +57,7 @@ pub enum StartError {
     /// Log and snapshot disagree.
     #[error(
         "group {group}: entry {index} has term {log_term} in the log and {snapshot_term} in the snapshot: these \
-         are files of different nodes or moments; restore a backup (`tollgate restore`, docs/BACKUP.md)"
+         are files of different nodes or moments; restore a backup (`tollgate restore`, docs/operations/backup.md)"
     )]
     TermsDiffer {
         /// The group.

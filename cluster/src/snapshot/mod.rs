@@ -1,4 +1,4 @@
-//! The file in which the state of one group is kept (docs/FORMAT.md, "Snapshot file").
+//! The file in which the state of one group is kept (docs/internals/storage-format.md, "Snapshot file").
 //!
 //! A container: it knows that there are sections, never what is in them. Runs on the snapshot thread; calls
 //! block on the disk, and the writer calls back after each chunk so that the thread can go slow.

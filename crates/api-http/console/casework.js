@@ -1,4 +1,4 @@
-// The paths of rules and of what people do with their decisions, as docs/HTTP.md has them.
+// The paths of rules and of what people do with their decisions, as docs/reference/http-api.md has them.
 
 import { Failure, get, post, request } from "./http.js";
 

@@ -1,4 +1,4 @@
-// Permissions and passwords as the pages about users speak of them. docs/SECURITY.md has the whole of it.
+// Permissions and passwords as the pages about users speak of them. docs/operations/security.md has the whole of it.
 
 import { Failure } from "./http.js";
 import { field } from "./work_dialog.js";

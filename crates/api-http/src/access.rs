@@ -1,4 +1,4 @@
-//! Who sends a request, and what each path takes of him (docs/SECURITY.md). A path that is not named here
+//! Who sends a request, and what each path takes of him (docs/operations/security.md). A path that is not named here
 //! takes ADMIN, so a new route is closed until somebody has thought about it. The node that answers a request
 //! asks here; one that passes it on only says where it came from. It never knows: what a request does.
 

@@ -32,7 +32,7 @@ fn cluster(context: &AdminContext) -> Result<Arc<Cluster>, ApiError> {
         ApiError::new(
             StatusCode::CONFLICT,
             "refused",
-            "this node is alone: its configuration has no cluster.name (docs/CLUSTER.md)",
+            "this node is alone: its configuration has no cluster.name (docs/operations/cluster.md)",
         )
     };
     context.cluster.clone().ok_or_else(alone)

@@ -1,4 +1,4 @@
-//! The HTTP front end (docs/HTTP.md) and the web console, whose files are in `console/`.
+//! The HTTP front end (docs/reference/http-api.md) and the web console, whose files are in `console/`.
 //!
 //! A request passes through `connection` (time and memory limits), `origins` (cross-origin checks) and
 //! `access` (authorization) to `handlers`. On a follower, `relay` forwards it to the leader. Most other

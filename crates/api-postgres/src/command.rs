@@ -119,7 +119,7 @@ fn read(text: &str) -> Result<Command> {
         // Pools send it before they lend a connection again.
         "UNLISTEN" if tokens.next().is_some() => Command::Nothing("UNLISTEN"),
         "LISTEN" | "NOTIFY" => {
-            return Err(unsupported("there are no notifications: read a stream (docs/KAFKA.md)"));
+            return Err(unsupported("there are no notifications: read a stream (docs/guides/kafka.md)"));
         }
         "CALL" => {
             return Err(unsupported(

@@ -1,4 +1,4 @@
-//! The PostgreSQL protocol front end (docs/POSTGRES.md).
+//! The PostgreSQL protocol front end (docs/guides/postgresql.md).
 //!
 //! [`message`], `reply` and [`value`] are the codecs. After `login`, a `session` classifies each statement as
 //! a [`command`], handles settings and transaction control itself, and passes the rest to the SQL service.

@@ -21,7 +21,7 @@ pub enum ClientError {
     #[error("invalid request: {0}")]
     InvalidRequest(String),
     #[error(
-        "TLS with {server} failed: {error}; it needs [tls], and a certificate for that name that an authority of TOLLGATE_CA_FILE has signed, not the authority's own (docs/SECURITY.md)"
+        "TLS with {server} failed: {error}; it needs [tls], and a certificate for that name that an authority of TOLLGATE_CA_FILE has signed, not the authority's own (docs/operations/security.md)"
     )]
     Tls { server: ServerAddress, error: io::Error },
     #[error("{server} refused the login: {failure}{}", advice(*.failure))]

@@ -1,4 +1,4 @@
-//! `[backup]`: where the node that leads keeps a continuous backup (docs/BACKUP.md). The commands `backup`
+//! `[backup]`: where the node that leads keeps a continuous backup (docs/operations/backup.md). The commands `backup`
 //! and `restore` name a place in the same words.
 
 use crate::units;

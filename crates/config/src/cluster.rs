@@ -1,4 +1,4 @@
-//! `[cluster]`: what makes a node one of several (docs/CLUSTER.md).
+//! `[cluster]`: what makes a node one of several (docs/operations/cluster.md).
 
 use crate::{Config, Durability, units};
 use anyhow::{Result, ensure};

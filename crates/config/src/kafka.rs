@@ -146,7 +146,7 @@ impl TopicConfig {
 pub(crate) fn check(kafka: &KafkaConfig, is_encrypted: bool) -> anyhow::Result<()> {
     anyhow::ensure!(
         !kafka.tls.is_on(),
-        "[kafka.tls] is now [tls], and holds for all ports: rename it, and have the clients of the other ports speak TLS, too (docs/UPGRADE.md)"
+        "[kafka.tls] is now [tls], and holds for all ports: rename it, and have the clients of the other ports speak TLS, too (docs/operations/upgrade.md)"
     );
     anyhow::ensure!(
         (1..=1000).contains(&kafka.topic_partitions),

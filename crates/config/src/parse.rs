@@ -10,7 +10,7 @@ use toml::{
 
 /// Keys that earlier versions accepted, each with advice. They are ignored with a warning.
 const REMOVED_KEYS: [(&str, &str); 3] = [
-    ("idle_poll", "see \"Host tuning\" in docs/OPERATIONS.md"),
+    ("idle_poll", "see \"Host tuning\" in docs/operations/server.md"),
     ("log.cached", "the log always uses the page cache"),
     ("memory.ahead_bytes", "use `memory.ready_bytes` to prefault memory at startup"),
 ];

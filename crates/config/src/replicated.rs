@@ -1,6 +1,6 @@
 //! The part of the configuration that decides about data and who may see it. A cluster has one such value,
 //! in its log, so that no single node's file changes it and no failover brings an old one back
-//! (docs/CLUSTER.md, "One configuration"). Secrets and addresses are not in it: the log goes into backups.
+//! (docs/operations/cluster.md, "One configuration"). Secrets and addresses are not in it: the log goes into backups.
 //!
 //! It never knows: where the value is kept, nor who leads.
 

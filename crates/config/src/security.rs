@@ -1,5 +1,5 @@
 //! The part of the configuration about who may come in: `[tls]`, `[[users]]`, `[security]`
-//! (docs/SECURITY.md). A password is in no text that is made here.
+//! (docs/operations/security.md). A password is in no text that is made here.
 
 use crate::{Config, units};
 use anyhow::{Result, anyhow, ensure};
@@ -221,7 +221,7 @@ impl Config {
                 !roles.is_empty(),
                 "users: {name:?} has no roles. Users now log in over every port, not only Kafka's, and may do what \
                  their roles allow: add roles = [\"application\"] to a program's, and roles = [\"admin\"] to your own \
-                 (docs/UPGRADE.md)"
+                 (docs/operations/upgrade.md)"
             );
         }
         let SecurityConfig { login_attempts, session_ms, session_idle_ms, proxy, oidc, .. } = &self.security;

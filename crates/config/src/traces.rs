@@ -1,4 +1,4 @@
-//! `[traces]`: where the spans of sampled calls go ("Traces" in docs/OPERATIONS.md).
+//! `[traces]`: where the spans of sampled calls go ("Traces" in docs/operations/server.md).
 
 use crate::units;
 use anyhow::{Result, anyhow, ensure};

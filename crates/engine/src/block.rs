@@ -6,7 +6,7 @@
 //! | 4 | fingerprint of the catalogue whose positions the effects use, little-endian |
 //! | 8 | the partition's time after the block, microseconds since 1970, little-endian |
 //! | 4 | transactions in the block, little-endian |
-//! | rest | effects (`docs/FORMAT.md`) |
+//! | rest | effects (`docs/internals/storage-format.md`) |
 
 use bytes::Bytes;
 

@@ -37,7 +37,7 @@ pub enum RoundError {
     Version(u8),
     #[error(
         "the log is that of {found} partitions, identity.toml says {expected}: these are files of different nodes. \
-         Restore a backup (`tollgate restore`, docs/BACKUP.md)"
+         Restore a backup (`tollgate restore`, docs/operations/backup.md)"
     )]
     Partitions { found: u16, expected: u16 },
     #[error("a round is cut short, or its partitions are not in order")]

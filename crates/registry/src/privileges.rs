@@ -10,7 +10,7 @@ use std::{
 };
 use tollgate_schema::catalog::{Catalog, TableId, TableKind, TopicSource};
 
-/// A kind of things to do. The first six have VoltDB's names; docs/SECURITY.md says what each allows.
+/// A kind of things to do. The first six have VoltDB's names; docs/operations/security.md says what each allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Permission {
     Admin,

@@ -1,4 +1,4 @@
-//! The SQL planner and executor, for both transactions and read snapshots. docs/SQL.md describes the dialect.
+//! The SQL planner and executor, for both transactions and read snapshots. docs/reference/sql.md describes the dialect.
 //!
 //! 1. [`Script`] parses a text into syntax trees.
 //! 2. [`plan()`] resolves names and types, selects indexes and orders joins, producing [`Statement`]s.

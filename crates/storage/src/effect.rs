@@ -1,4 +1,4 @@
-//! Effects: what a transaction changed, as bytes that any replica applies. The form is `docs/FORMAT.md`,
+//! Effects: what a transaction changed, as bytes that any replica applies. The form is `docs/internals/storage-format.md`,
 //! "Effects". Knows the catalogue's order and layouts; nothing of where rows are.
 
 use crate::{

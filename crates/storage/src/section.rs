@@ -1,5 +1,5 @@
 //! Snapshot sections: what a partition is as a sequence of byte strings, each of a kind. The form is
-//! `docs/FORMAT.md`, "Snapshot sections". Knows nothing of files and checksums.
+//! `docs/internals/storage-format.md`, "Snapshot sections". Knows nothing of files and checksums.
 
 use crate::{
     read_snapshot::{Contents, ReadSnapshot},

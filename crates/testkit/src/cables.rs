@@ -76,7 +76,7 @@ impl Cables {
     }
 }
 
-/// The node that calls, if it says so, and what was read (docs/FORMAT.md, "Between nodes").
+/// The node that calls, if it says so, and what was read (docs/internals/storage-format.md, "Between nodes").
 fn read_greeting(caller: &mut impl Read) -> io::Result<(Option<usize>, Vec<u8>)> {
     let mut length = [0; 4];
     caller.read_exact(&mut length)?;

@@ -59,7 +59,7 @@ fn every_invariant_names_tests_that_there_are() {
 fn every_answer_to_pci_dss_names_tests_that_there_are() {
     let sources = sources();
     let (tests, document) =
-        (tests(&sources), sources.iter().find(|s| s.path == "docs/SECURITY.md").expect("it is there"));
+        (tests(&sources), sources.iter().find(|s| s.path == "docs/operations/security.md").expect("it is there"));
     let rows = document.text.split_once("\n## PCI DSS 4\n").expect("the section is there").1.lines();
     let named: Vec<&str> = rows
         .filter_map(|row| row.rsplit('|').nth(1))
@@ -134,7 +134,7 @@ fn stale_paths_are_recognized() {
 fn source_paths_in_documents_exist() {
     let sources = sources();
     // The first two mention removed files, and the template describes a generated project.
-    let exempt = ["CHANGELOG.md", "docs/UPGRADE.md", "src/cli/new/README.md"];
+    let exempt = ["CHANGELOG.md", "docs/operations/upgrade.md", "src/cli/new/README.md"];
     let mut found = Vec::new();
     for source in sources.iter().filter(|s| s.has_extension(&["md"]) && !s.is_under(&exempt)) {
         let prose = source.text.split("```").step_by(2);

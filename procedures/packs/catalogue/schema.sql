@@ -1,4 +1,4 @@
--- The tables of the catalogue (docs/CATALOGUE.md). All lie together by account, so that each policy sees the
+-- The tables of the catalogue (docs/guides/starter-rules.md). All lie together by account, so that each policy sees the
 -- events of the others. Amounts are cents of one currency.
 
 -- What the business tells, and no policy judges.

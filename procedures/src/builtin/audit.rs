@@ -76,7 +76,7 @@ impl AuditRow {
         AuditRow { hash: row.digest(), ..row }
     }
 
-    /// SHA-256 over the other columns, each as `length:text` (docs/SECURITY.md).
+    /// SHA-256 over the other columns, each as `length:text` (docs/operations/security.md).
     fn digest(&self) -> String {
         let AuditEvent { at_us, kind, user_name, origin, subject } = &self.event;
         let mut hash = Sha256::new();

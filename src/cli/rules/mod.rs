@@ -25,7 +25,7 @@ use tollgate_registry::{Registry, pack_tests, registry::check_pack};
 use tollgate_rules::{Diagnostic, compile::costs};
 use tollgate_schema::catalog::PackDef;
 
-/// Check, test and deploy rules of your own: packs, which docs/RULES.md describes
+/// Check, test and deploy rules of your own: packs, which docs/guides/rules.md describes
 #[derive(Args)]
 pub(super) struct Rules {
     #[command(subcommand)]

@@ -1,6 +1,6 @@
 //! Makes the checksums of mutated files right again, so that what stands behind them is reached. The first
 //! byte of such an input says whether: 0 leaves the bytes as they are. Knows as much of the formats in
-//! `docs/FORMAT.md` as it takes to find the checksums.
+//! `docs/internals/storage-format.md` as it takes to find the checksums.
 
 /// Takes the first byte off; the rest comes back as it is, or sealed.
 pub(super) fn choose(input: &[u8], seal: fn(&mut [u8])) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! `GET /metrics`: how the node is, for Prometheus. Names are documented in docs/HTTP.md.
+//! `GET /metrics`: how the node is, for Prometheus. Names are documented in docs/reference/http-api.md.
 
 mod exposition;
 mod kafka;

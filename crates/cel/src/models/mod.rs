@@ -1,6 +1,6 @@
 //! Trained models that give an event a score: [`xgboost`] and [`onnx`] read a pack's file into the [`steps`]
 //! that compute it, of which a [`forest`] is one. What was read can't fail or loop, and scores the same on
-//! every machine. docs/MODELS.md is the user's side of it.
+//! every machine. docs/guides/models.md is the user's side of it.
 //!
 //! Never knows: expressions, events, the store.
 

@@ -1,4 +1,4 @@
-//! docs/RULES_REFERENCE.md says what the language can do. Each of its examples has the value that stands
+//! docs/reference/rule-language.md says what the language can do. Each of its examples has the value that stands
 //! behind it, and no function is left out. `UPDATE_EXPECT=1` writes the values into the page.
 
 use super::support::{Policy, World};
@@ -14,7 +14,7 @@ use tollgate_schema::{
     value::{Value, convert},
 };
 
-const PAGE: &str = include_str!("../../../../docs/RULES_REFERENCE.md");
+const PAGE: &str = include_str!("../../../../docs/reference/rule-language.md");
 
 /// The text of a fenced block.
 fn block<'t>(page: &'t str, language: &str) -> &'t str {
@@ -111,7 +111,7 @@ fn the_reference_s_examples_have_the_values_that_it_gives() {
         }
         page.push_str(rest);
     }
-    expect_file!["../../../../docs/RULES_REFERENCE.md"].assert_eq(&page);
+    expect_file!["../../../../docs/reference/rule-language.md"].assert_eq(&page);
 }
 
 #[test]
@@ -123,5 +123,5 @@ fn the_reference_leaves_out_no_function() {
     let shown: String = examples(PAGE).map(|(text, _)| format!("{text}\n")).collect();
     let missing: Vec<String> =
         functions.chain(["given(".to_owned()]).filter(|name| !shown.contains(name)).collect();
-    assert_eq!(missing, Vec::<String>::new(), "an example of each belongs into docs/RULES_REFERENCE.md");
+    assert_eq!(missing, Vec::<String>::new(), "an example of each belongs into docs/reference/rule-language.md");
 }

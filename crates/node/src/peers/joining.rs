@@ -25,7 +25,7 @@ pub fn found(config: &Config) -> Result<()> {
     config.check_cluster()?;
     ensure!(
         config.cluster.is_on(),
-        "cluster.name is not set: docs/CLUSTER.md has the configuration of a node"
+        "cluster.name is not set: docs/operations/cluster.md has the configuration of a node"
     );
     let directory = &config.data_dir;
     ensure!(

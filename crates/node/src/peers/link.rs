@@ -1,5 +1,5 @@
 //! A connection between two nodes: TLS if it is configured, messages with their length before them, and the
-//! greeting by which each end says who it is (docs/FORMAT.md, "Between nodes").
+//! greeting by which each end says who it is (docs/internals/storage-format.md, "Between nodes").
 
 use super::{epoch::Lineage, handshake::Handshake, profile::Profile};
 use anyhow::{Context, Result};

@@ -1,4 +1,4 @@
-//! Cluster networking (docs/CLUSTER.md): peer addresses, peer connections, and the routing of client calls.
+//! Cluster networking (docs/operations/cluster.md): peer addresses, peer connections, and the routing of client calls.
 //! Leadership and membership decisions are made in [`tollgate_cluster::consensus`]. Client protocols and the
 //! contents of rounds are opaque to this module.
 //!

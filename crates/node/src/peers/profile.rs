@@ -9,7 +9,7 @@ use tollgate_registry::Registry;
 use tollgate_schema::ddl;
 use tollgate_sys::clock;
 
-/// Grows with each release that can write into the log what the one before can't read (docs/UPGRADE.md).
+/// Grows with each release that can write into the log what the one before can't read (docs/operations/upgrade.md).
 const CLUSTER_VERSION: u32 = 2;
 
 /// One node. It stays the same as long as its process runs.

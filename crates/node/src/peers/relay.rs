@@ -1,5 +1,5 @@
 //! Connections that a node opens to its leader for its clients, or to any member for its statistics
-//! (docs/FORMAT.md, "Between nodes"). They go to the peers' port, where nodes prove who they are, so the
+//! (docs/internals/storage-format.md, "Between nodes"). They go to the peers' port, where nodes prove who they are, so the
 //! leader can believe what it is told of a client. It never knows: what is said on them afterwards.
 
 use super::{

@@ -58,7 +58,7 @@ pub fn check(config: &Config, has_users: bool) -> Result<()> {
     }
     bail!(
         "other machines can reach this node ({}), and\n  - {}\nOr listen on 127.0.0.1; or, where a firewall decides \
-         who comes in, set insecure = true at the top of the configuration (docs/SECURITY.md)",
+         who comes in, set insecure = true at the top of the configuration (docs/operations/security.md)",
         exposed_ports(config).join(", "),
         gaps.join(";\n  - ")
     )
@@ -68,7 +68,7 @@ pub fn check(config: &Config, has_users: bool) -> Result<()> {
 pub fn declare(config: &Config, at: &Addresses, has_users: bool) {
     tracing::info!("{}", open_ports(config, at, has_users));
     for gap in gaps(config, has_users) {
-        tracing::warn!("insecure = true, and {gap} (docs/SECURITY.md)");
+        tracing::warn!("insecure = true, and {gap} (docs/operations/security.md)");
     }
     let cluster = &config.cluster;
     if has_users && cluster.is_on() && !cluster.tls.is_on() {

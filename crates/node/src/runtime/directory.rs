@@ -123,7 +123,7 @@ pub(crate) fn superseded_error(directory: &Path, epoch: &str) -> anyhow::Error {
     anyhow::anyhow!(
         "this node's cluster was superseded by cluster epoch {epoch}, which `tollgate cluster init` started on a \
          copy of its data. Move {} aside, because it may hold decisions that the new cluster lacks, and start \
-         the node with an empty data directory (docs/CLUSTER.md, \"Disaster recovery\")",
+         the node with an empty data directory (docs/operations/cluster.md, \"Disaster recovery\")",
         directory.display()
     )
 }
@@ -297,7 +297,7 @@ impl DataDirectory {
         ensure!(
             is_new || has_log(&path),
             "{0} has an identity.toml and no log: if log/ is on a disk of its own, mount it; if it is lost, restore a \
-             backup (`tollgate restore`, docs/BACKUP.md); if this database never served, remove {0} and make it again",
+             backup (`tollgate restore`, docs/operations/backup.md); if this database never served, remove {0} and make it again",
             path.display()
         );
         Ok(DataDirectory { path, is_new, cluster_start_ms, member, _lock: lock })
@@ -378,7 +378,7 @@ fn read_identity(directory: &Path) -> Result<Identity> {
         Ok(text) => toml::from_str(&text).with_context(|| format!("{}", path.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             bail!(
-                "{} has files and no {IDENTITY}: it is no data directory, or a backup has to be restored (docs/BACKUP.md)",
+                "{} has files and no {IDENTITY}: it is no data directory, or a backup has to be restored (docs/operations/backup.md)",
                 directory.display()
             )
         }
@@ -407,12 +407,12 @@ fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) 
     match member {
         Some(member) if !config.cluster.is_on() => bail!(
             "{path} is that of the node {:?} of a cluster, and the configuration has no [cluster]: put that back. A \
-             node alone is made from a backup (docs/CLUSTER.md)",
+             node alone is made from a backup (docs/operations/cluster.md)",
             member.name
         ),
         Some(member) if member.name != *name => bail!(
             "{path} is that of the node {:?} of a cluster, and cluster.name is {name:?}. A new node begins with an \
-             empty directory; a node alone is made from a backup (docs/CLUSTER.md)",
+             empty directory; a node alone is made from a backup (docs/operations/cluster.md)",
             member.name
         ),
         None if is_new && config.cluster.is_on() => {

@@ -149,7 +149,7 @@ pub fn check(log: &RecoveredGroup, blocks: &Blocks, snapshot: Option<&SnapshotHe
         ensure!(
             fits,
             "partition {}: the snapshot at {} and block {index} of the log are of different nodes or moments. Restore a \
-             backup (`tollgate restore`, docs/BACKUP.md)",
+             backup (`tollgate restore`, docs/operations/backup.md)",
             head.group,
             head.meta.index
         );

@@ -9,7 +9,7 @@ use tollgate_procedures::builtin::accounts::AccountEntry;
 use tollgate_registry::privileges::{Grant, Permission, Privileges};
 use tollgate_schema::{catalog::RoleDef, suggest::did_you_mean};
 
-/// Roles that are always there; docs/SECURITY.md says whom each is for.
+/// Roles that are always there; docs/operations/security.md says whom each is for.
 pub(crate) const BUILT_IN_ROLES: [(&str, &[Permission]); 7] = {
     use Permission::*;
     [

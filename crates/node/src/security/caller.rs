@@ -243,7 +243,7 @@ impl Caller {
         self.note(Kind::Refusal, &action);
         PermissionDenied(match self.name() {
             Some(user) if !self.is_admitted() => format!("user {user} is disabled or removed"),
-            Some(user) => format!("user {user} may not {action}: that takes {need} (docs/SECURITY.md)"),
+            Some(user) => format!("user {user} may not {action}: that takes {need} (docs/operations/security.md)"),
             None => format!("this node has users by now: connect again and log in, to {action}"),
         })
     }

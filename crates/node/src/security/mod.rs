@@ -1,4 +1,4 @@
-//! Authentication, authorization and auditing (docs/SECURITY.md). Users, roles and sessions are stored as
+//! Authentication, authorization and auditing (docs/operations/security.md). Users, roles and sessions are stored as
 //! rows. Each node caches them in memory, so no check waits for a partition or the leader.
 //!
 //! In reading order:

@@ -1,4 +1,4 @@
-//! Exports spans of sampled calls to an OpenTelemetry collector ("Traces" in docs/OPERATIONS.md). A front end
+//! Exports spans of sampled calls to an OpenTelemetry collector ("Traces" in docs/operations/server.md). A front end
 //! checks whether a call is sampled and submits its span when the call completes. Submitting never blocks: if
 //! the queue is full, the span is dropped and counted.
 //!

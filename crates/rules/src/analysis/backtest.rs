@@ -74,7 +74,7 @@ struct PolicyResults<'a> {
 const FEW_ROWS: usize = 10_000;
 
 impl Backtest<'_> {
-    /// The result, as docs/RULES_AT_NOON.md describes it.
+    /// The result, as docs/guides/rule-lifecycle.md describes it.
     pub fn run(&self, past: &HistorySnapshot<'_>, progress: &mut dyn Progress) -> Result<Json, Abort> {
         let all = self.candidate.map_or_else(|| self.in_force.clone(), CompiledCatalog::policies);
         let policies = deciding(&all, self.pack)?;

@@ -23,7 +23,7 @@ use tollgate_schema::timestamp::MICROS_PER_DAY;
 /// A rule earns nothing that has hit no fraud in so long before the last event.
 const IDLE_US: i64 = 90 * MICROS_PER_DAY;
 
-/// The report on a pack, as docs/RULES_AT_NOON.md describes it.
+/// The report on a pack, as docs/guides/rule-lifecycle.md describes it.
 pub fn run(
     past: &HistorySnapshot<'_>,
     policies: &Policies,

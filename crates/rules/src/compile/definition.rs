@@ -1,5 +1,5 @@
 //! What the TOML files of a pack say, as read: names are not looked up, expressions not compiled.
-//! docs/RULES.md and the pages that it links describe each key.
+//! docs/guides/rules.md and the pages that it links describe each key.
 
 use crate::model::{Matching, Precedence, TimeMode};
 use serde::{
@@ -184,7 +184,7 @@ pub(crate) struct ReviewDefinition {
     pub(crate) within: Option<Spanned<String>>,
 }
 
-/// A trained model: docs/MODELS.md.
+/// A trained model: docs/guides/models.md.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ModelDefinition {

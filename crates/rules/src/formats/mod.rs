@@ -1,5 +1,5 @@
 //! Decodes events and encodes responses: JSON, [`iso8583`], [`iso20022`] and call parameters. Card and phone
-//! numbers are tokenized here, before a call is routed. See docs/MESSAGES.md.
+//! numbers are tokenized here, before a call is routed. See docs/guides/bank-messages.md.
 
 pub(crate) mod event_parameters;
 pub mod iso20022;

@@ -1,4 +1,4 @@
-//! One backup: which files it has, and the pieces they are kept in ("Backup" in docs/FORMAT.md). Pure.
+//! One backup: which files it has, and the pieces they are kept in ("Backup" in docs/internals/storage-format.md). Pure.
 
 use super::{
     protocol::{FileState, Offer},

@@ -1,5 +1,5 @@
 //! Online backup and point-in-time recovery of a data directory, consistent across all partitions
-//! (docs/BACKUP.md, and "Backup" in docs/FORMAT.md).
+//! (docs/operations/backup.md, and "Backup" in docs/internals/storage-format.md).
 //!
 //! A backup consists of a snapshot of each partition, each at its own log position, and the log from the
 //! oldest snapshot to a common end. Recovery brings all partitions to that point. Snapshots and log records

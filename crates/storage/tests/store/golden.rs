@@ -1,4 +1,4 @@
-//! The bytes of `docs/FORMAT.md`, "Effects" and "Snapshot sections", version 1. They change only by a new
+//! The bytes of `docs/internals/storage-format.md`, "Effects" and "Snapshot sections", version 1. They change only by a new
 //! version.
 
 use expect_test::expect_file;

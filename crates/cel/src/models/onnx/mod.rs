@@ -13,7 +13,7 @@ use graph::{FLOAT, Graph, Operator, Tensor};
 use rustc_hash::FxHashMap;
 use std::ops::{Add, Div, Mul, Neg, Sub};
 
-const UNSUPPORTED: &str = "it is not supported; docs/MODELS.md lists those that are";
+const UNSUPPORTED: &str = "it is not supported; docs/guides/models.md lists those that are";
 
 pub(super) fn read(bytes: &[u8]) -> Result<Model, String> {
     let Graph { input, width, output, constants, operators } = Graph::read(bytes)?;

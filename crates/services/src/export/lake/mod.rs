@@ -1,4 +1,4 @@
-//! The lake: streams and tables leave as Parquet files, for a directory or a bucket (docs/LAKE.md).
+//! The lake: streams and tables leave as Parquet files, for a directory or a bucket (docs/guides/parquet-export.md).
 //!
 //! In reading order: `progress`, the steps by which each row of a stream gets into exactly one file, and
 //! `layout`, what files are called, both without IO; `store`, where they go; `streams` and `tables`, the
