@@ -280,19 +280,24 @@ impl Found {
     }
 }
 
-/// A line for each run.
-pub(crate) fn text(runs: &[Run]) -> String {
-    let line = |run: &Run| {
-        let Run { findings, payments, labels, seconds, calls_per_s, resident_mib, backtest_seconds, tuned } =
-            run;
-        let Findings { labels_after, review: Found { hits, frauds }, .. } = findings;
-        format!(
-            "labels after {labels_after}: {payments} payments and {labels} labels in {seconds:.1} s, {calls_per_s} \
-             calls/s, {resident_mib} MiB; {hits} reviews, {frauds} of them fraud, as counted, also in the report, the shadow and a back-test of {backtest_seconds:.1} s; cards_tuned: {} reviews, {} of them fraud\n",
-            tuned.hits, tuned.frauds
-        )
-    };
-    runs.iter().map(line).collect()
+/// Records one table row for each label delay.
+pub(crate) fn record(samples: &mut crate::samples::Samples, runs: &[Run]) {
+    for run in runs {
+        let row =
+            format!("labels after {}, known within {}", run.findings.labels_after, run.findings.known_within);
+        let load = [
+            ("Payments", run.payments as f64),
+            ("Labels", run.labels as f64),
+            ("Duration s", run.seconds),
+            ("Calls/s", run.calls_per_s),
+            ("Resident MiB", run.resident_mib as f64),
+            ("Backtest s", run.backtest_seconds),
+        ];
+        samples.record("Load", &row, &load);
+        for (pack, found) in [("Pack cards", &run.findings.review), ("Pack cards_tuned", &run.tuned)] {
+            samples.record(pack, &row, &[("Reviews", found.hits as f64), ("Frauds", found.frauds as f64)]);
+        }
+    }
 }
 
 #[cfg(test)]

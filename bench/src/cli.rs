@@ -1,8 +1,7 @@
 //! The command line of bench.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::Context as _;
 use clap::{Args, Parser, Subcommand};
 
 use crate::contenders::{Kind, Options};
@@ -11,30 +10,33 @@ use crate::risk;
 use crate::taps::Plan;
 use crate::transit::population::Population;
 
-/// Where `--write-results` writes, from the repository's root.
-pub(crate) const RESULTS_PATH: &str = "bench/RESULTS.md";
-
 #[derive(Parser)]
 #[command(name = "bench", about = "Measures Tollgate beside its peers on this machine")]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
-    #[command(flatten)]
-    pub(crate) output: Output,
-}
-
-#[derive(Args, Clone)]
-pub(crate) struct Output {
-    /// Print JSON lines instead of tables
+    /// Print the raw samples as JSON instead of tables
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Also replace this measurement's section of bench/RESULTS.md
-    #[arg(long, global = true)]
-    pub(crate) write_results: bool,
+    /// Number of runs; tables show the median and range
+    #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    pub(crate) runs: u8,
+}
+
+#[derive(Args)]
+pub(crate) struct SuiteArgs {
+    /// Run only the benchmarks that have no samples in bench/results.json
+    #[arg(long)]
+    pub(crate) resume: bool,
+    /// Regenerate the page and the chart from bench/results.json without measuring
+    #[arg(long, conflicts_with = "resume")]
+    pub(crate) render_only: bool,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
+    /// Run the benchmarks in bench/suite.toml and generate bench/RESULTS.md
+    Suite(SuiteArgs),
     /// The same taps judged by each contender: saturated, at half that rate, and one call at a time
     Taps(TapsArgs),
     /// Bytes of state per card and per stored tap
@@ -87,7 +89,8 @@ pub(crate) enum Command {
     Deployment(TollgateArgs),
     /// A back-test, a chargeback file and a long list beside live payments, and how soon a finding is in
     /// force
-    Noon {
+    #[command(alias = "noon")]
+    Lifecycle {
         /// Payments of the past
         #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(i32).range(1_000..=100_000_000))]
         events: i32,
@@ -133,9 +136,6 @@ pub(crate) struct TapsArgs {
     /// judge the same
     #[arg(long, default_value_t = 1_500_000)]
     max_taps: u64,
-    /// Runs of each contender, in turn; each figure is the median of its runs
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
-    pub(crate) runs: u8,
     /// Calls per second of the open loop [default: half of what the contender did saturated]
     #[arg(long)]
     rate: Option<f64>,
@@ -257,9 +257,6 @@ pub(crate) struct KafkaArgs {
     /// Records of each kind of work in bulk; latencies and exports have numbers of their own
     #[arg(long, default_value_t = 3_000_000)]
     pub(crate) records: u64,
-    /// Runs of each contender, in turn; each figure is the median of its runs
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
-    pub(crate) runs: u8,
     #[command(flatten)]
     pub(crate) tollgate: TollgateArgs,
 }
@@ -284,9 +281,6 @@ pub(crate) struct RiskArgs {
     /// Seed of the requests, the payments and the rules
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Runs of each contender, in turn; each figure is the median of its runs
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
-    runs: u8,
     #[command(flatten)]
     tollgate: TollgateArgs,
 }
@@ -296,7 +290,6 @@ impl RiskArgs {
         let (seconds, seed) = (self.seconds, self.seed);
         risk::Plan {
             contenders: self.contenders.clone(),
-            runs: self.runs,
             options: self.tollgate.options(),
             service: risk::service::Plan {
                 seconds,
@@ -311,21 +304,11 @@ impl RiskArgs {
 
 #[derive(Args)]
 pub(crate) struct CardsArgs {
-    /// The payments, fdh-2018.csv.gz [default: shared/data beside the repository, or beside a directory
-    /// around it]
+    /// The Fraud Detection Handbook dataset, fdh-2018.csv.gz
     #[arg(long, value_name = "PATH")]
-    data: Option<PathBuf>,
+    pub(crate) data: PathBuf,
     #[command(flatten)]
     pub(crate) tollgate: TollgateArgs,
-}
-
-impl CardsArgs {
-    pub(crate) fn data(&self) -> anyhow::Result<PathBuf> {
-        let around = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-        let mut beside = around.map(|directory| directory.join("shared/data/fdh-2018.csv.gz"));
-        let found = self.data.clone().or_else(|| beside.find(|path| path.exists()));
-        found.context("the payments are not here: name them with --data")
-    }
 }
 
 #[derive(Args)]

@@ -5,7 +5,6 @@ use crate::{
     transit::random::Random,
 };
 use anyhow::{Context as _, ensure};
-use serde::Serialize;
 use std::sync::Arc;
 use tollgate_engine::call::Target;
 use tollgate_registry::Registry;
@@ -18,7 +17,6 @@ use tollgate_schema::{
 use tollgate_storage::{Store, dynamic};
 use tollgate_testkit::{engine, many_rules};
 
-#[derive(Serialize)]
 pub(crate) struct Figure {
     pub(crate) policy: String,
     pub(crate) decisions_per_s: f64,

@@ -12,12 +12,11 @@ use crate::{
         connection::Connection,
     },
     machine,
-    median::middle,
+    samples::Samples,
     transit::random::Random,
     wire::http::{HttpCodec, post},
 };
 use anyhow::{Result, ensure};
-use serde::Serialize;
 use serde_json::json;
 use std::{collections::BTreeMap, fmt::Write as _, net::TcpStream};
 use tollgate_registry::Registry;
@@ -25,36 +24,24 @@ use tollgate_rules::CompiledCatalog;
 use tollgate_testkit::many_rules;
 
 const RULES: usize = 1_000;
-const ROUNDS: usize = 9;
+const ROUNDS: usize = 3;
 const CALLERS: usize = 128;
 /// The load is offered for so long at a time, until a deployment is done.
 const SLICE_SECONDS: f64 = 0.5;
 
-#[derive(Serialize)]
-pub(crate) struct Figure {
-    what: String,
-    median_ms: f64,
-    worst_ms: f64,
-}
-
-impl Figure {
-    fn new(what: String, rounds_ms: Vec<f64>) -> Figure {
-        let worst_ms = rounds_ms.iter().copied().fold(0.0, f64::max);
-        Figure { what, worst_ms, median_ms: middle(rounds_ms, f64::total_cmp) }
-    }
-}
-
-pub(crate) fn run(options: &Options) -> Result<Vec<Figure>> {
+pub(crate) fn run(options: &Options, samples: &mut Samples) -> Result<()> {
     let registry = Registry::new().pack(&many_rules::pack(RULES))?;
-    let compilations = (0..ROUNDS).map(|_| timed(|| CompiledCatalog::from(registry.catalog().clone())).1);
-    let mut figures = vec![Figure::new("compiling, in process".to_owned(), compilations.collect())];
+    for _ in 0..ROUNDS {
+        let (_, ms) = timed(|| CompiledCatalog::from(registry.catalog().clone()));
+        samples.record_values(&[("in-process compilation, ms", ms)]);
+    }
     let node = Tollgate::start(options, "sync", Purpose::State)?;
     deploy(&node)?;
     let connect = |_| Connection::new(TcpStream::connect(node.http())?, Box::new(HttpCodec));
     let mut connections = (0..CALLERS).map(connect).collect::<Result<Vec<_>>>()?;
     let mut random = Random::new(1);
     machine::settle()?;
-    for (load, per_second) in [("5,000 a second", Some(5_000.0)), ("saturated", None)] {
+    for (load, per_second) in [("5,000 payments/s", Some(5_000.0)), ("Saturated", None)] {
         let calls = Calls { per_second, seconds: SLICE_SECONDS, max_calls: u64::MAX };
         let mut slowest_ms = || {
             let tally =
@@ -62,19 +49,20 @@ pub(crate) fn run(options: &Options) -> Result<Vec<Figure>> {
             ensure!(tally.counts.failed == 0, "a payment failed: {:?}", tally.first_failure);
             Ok(tally.max_latency_ms())
         };
-        let rounds = (0..ROUNDS).map(|_| round(&node, &mut slowest_ms)).collect::<Result<Vec<_>>>()?;
-        figures.extend(MEASURES.iter().enumerate().map(|(place, measure)| {
-            Figure::new(format!("{load}: {measure}"), rounds.iter().map(|round| round[place]).collect())
-        }));
+        for _ in 0..ROUNDS {
+            for (measure, ms) in MEASURES.into_iter().zip(round(&node, &mut slowest_ms)?) {
+                samples.record("Milliseconds", measure, &[(load, ms)]);
+            }
+        }
     }
-    Ok(figures)
+    Ok(())
 }
 
 const MEASURES: [&str; 4] = [
-    "a deployment, as its author waits for it",
-    "its transaction holds the partitions",
-    "the slowest reply meanwhile",
-    "the slowest reply in as long a time without one",
+    "deployment request",
+    "partitions blocked",
+    "maximum latency during a deployment",
+    "maximum latency without a deployment",
 ];
 
 /// The [`MEASURES`] of one deployment. `slowest_ms` offers a slice of the load.
@@ -110,14 +98,4 @@ fn payment(random: &mut Random) -> Vec<u8> {
 fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
     let began_ns = clock::now_ns();
     (work(), (clock::now_ns() - began_ns) as f64 / 1e6)
-}
-
-pub(crate) fn report(figures: &[Figure]) -> String {
-    let lines =
-        figures.iter().map(|it| format!("| {} | {:.2} | {:.2} |\n", it.what, it.median_ms, it.worst_ms));
-    format!(
-        "| | median ms | worst ms |\n|---|--:|--:|\n{}\nEach of {ROUNDS} rounds replaces the {RULES} \
-         rules that judge the payments of {CALLERS} callers over HTTP. No payment failed.\n",
-        lines.collect::<String>()
-    )
 }

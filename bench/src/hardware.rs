@@ -7,7 +7,6 @@ use std::os::unix::fs::FileExt;
 
 use anyhow::Context;
 use hdrhistogram::Histogram;
-use serde::Serialize;
 
 use crate::clock::now_ns;
 
@@ -16,16 +15,15 @@ const MESSAGE_BYTES: usize = 100;
 /// Bytes of whole messages in one batch; two batches are in flight, which the loopback device buffers easily.
 const PIPELINE_BYTES: usize = 64 * 1024 / MESSAGE_BYTES * MESSAGE_BYTES;
 
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Limits {
-    pub(crate) name: &'static str,
     /// Each write with its fdatasync.
     pub(crate) syncs: Vec<Sync>,
     pub(crate) echo_p50_us: f64,
     pub(crate) echo_messages_per_s: f64,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Sync {
     pub(crate) file: &'static str,
     pub(crate) write_bytes: usize,
@@ -44,7 +42,6 @@ pub(crate) fn run(seconds: f64) -> anyhow::Result<Limits> {
         }
     }
     Ok(Limits {
-        name: "limits",
         syncs,
         echo_p50_us: echo_p50_us(share).context("measuring a loopback echo")?,
         echo_messages_per_s: echo_per_second(share).context("measuring a loopback stream")?,
@@ -77,7 +74,7 @@ fn sync(preallocated: bool, write_bytes: usize, seconds: f64) -> anyhow::Result<
     }
     let elapsed_s = (now_ns() - start_ns) as f64 / 1e9;
     Ok(Sync {
-        file: if preallocated { "written in advance" } else { "growing" },
+        file: if preallocated { "preallocated" } else { "growing" },
         write_bytes,
         p50_ms: latency_ns.value_at_quantile(0.5) as f64 / 1e6,
         p99_ms: latency_ns.value_at_quantile(0.99) as f64 / 1e6,

@@ -10,8 +10,6 @@ use std::{
     time::Duration,
 };
 
-use memmap2::{Advice, MmapMut};
-
 use crate::clock;
 
 /// The kernel counts processor time in hundredths of a second, on every Linux that matters.
@@ -40,22 +38,12 @@ pub(crate) fn load_average() -> f64 {
     text.split_whitespace().next().and_then(|word| word.parse().ok()).unwrap_or(0.0)
 }
 
-/// So much memory, each page written to. It is in huge pages where the system has them, as a node's is.
-pub(crate) fn used_memory(bytes: u64) -> anyhow::Result<MmapMut> {
-    const PAGE_BYTES: usize = 4096;
-    let mut memory = MmapMut::map_anon(usize::try_from(bytes)?)?;
-    // A system without huge pages refuses the advice.
-    let _ = memory.advise(Advice::HugePage);
-    memory.iter_mut().step_by(PAGE_BYTES).for_each(|byte| *byte = 1);
-    Ok(memory)
-}
-
-/// Waits until the disk has not stalled for some seconds, or a minute has passed. What the contender before
+/// Waits until the disk has not stalled for a second, or a minute has passed. What the contender before
 /// has freed, a virtual machine gives back to its host bit by bit, and its disk may stand still meanwhile:
 /// the next contender must not be blamed for that.
 pub(crate) fn settle() -> std::io::Result<()> {
     const STALL_NS: u64 = 25_000_000;
-    const CALM_NS: u64 = if cfg!(test) { 0 } else { 3_000_000_000 };
+    const CALM_NS: u64 = if cfg!(test) { 0 } else { 1_000_000_000 };
     const LONGEST_NS: u64 = 60_000_000_000;
     let file = tempfile::tempfile()?;
     let start_ns = clock::now_ns();

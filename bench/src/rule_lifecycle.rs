@@ -8,11 +8,9 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use serde::Serialize;
 
 use crate::contenders::tollgate::{Purpose, Tollgate};
 use crate::contenders::{Contender, Options};
-use crate::median::middle;
 use crate::transit::random::Random;
 use crate::wire::volt::{Parameter, any_reply, encode_call};
 use crate::{clock, machine};
@@ -20,11 +18,6 @@ use crate::{clock, machine};
 pub(crate) const LIVE_PER_SECOND: u64 = 2_000;
 /// A small node places a back-test otherwise beside so many.
 const MANY_PER_SECOND: u64 = 10_000;
-/// The tail of a virtual machine changes from minute to minute, so back-tests and quiet times take turns.
-/// They are equally long, for the longer of two meets more of the host's stalls.
-const BACKTESTS: usize = 5;
-const QUIET: &str = "nothing else";
-const BACKTEST: &str = "a back-test";
 const FINDINGS: i32 = 2_000;
 const EVENTS_PER_USER: i32 = 20;
 
@@ -55,7 +48,6 @@ action = "REVIEW"
 
 const FINDING: &str = "[[rule]]\nname = 'probe'\nafter = '0s'\nwhen = 'cents == 0'\ntag = ['watched']\n";
 
-#[derive(Serialize)]
 pub(crate) struct Phase {
     pub(crate) what: String,
     pub(crate) seconds: f64,
@@ -75,21 +67,9 @@ impl Phase {
     }
 }
 
-/// The medians of the back-tests' seconds, of the live p99 beside them, and of the p99 beside nothing.
-pub(crate) fn medians(phases: &[Phase]) -> [f64; 3] {
-    let median = |what: &str, figure: fn(&Phase) -> f64| {
-        middle(
-            phases.iter().filter(|phase| phase.what.starts_with(what)).map(figure).collect(),
-            f64::total_cmp,
-        )
-    };
-    let p99_ms = |phase: &Phase| phase.latency_ms[1];
-    [median(BACKTEST, |phase| phase.seconds), median(BACKTEST, p99_ms), median(QUIET, p99_ms)]
-}
-
 pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     let (node, directory) = (Tollgate::start(options, "sync", Purpose::State)?, tempfile::tempdir()?);
-    let (pack, ids) = (&directory.path().join("noon"), &directory.path().join("ids.csv"));
+    let (pack, ids) = (&directory.path().join("lifecycle"), &directory.path().join("ids.csv"));
     write_pack(pack, POLICY)?;
     node.deploy(pack)?;
     let mut load = Load {
@@ -108,7 +88,7 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     };
     // What the machine does to the tail of whoever shares it with any computing.
     let busy = || {
-        let until_ns = clock::now_ns() + 10_000_000_000;
+        let until_ns = clock::now_ns() + 3_000_000_000;
         while clock::now_ns() < until_ns {}
         Ok(())
     };
@@ -119,29 +99,29 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     };
     write_pack(pack, &POLICY.replace("> 3 *", "> 2 *"))?;
     // What the filling has left to do would make a quiet time look worse than it is.
-    load.beside("warming up", || quiet(15.0))?;
+    load.beside("warming up", || quiet(3.0))?;
     let mut phases = Vec::new();
-    for per_second in [LIVE_PER_SECOND; BACKTESTS].into_iter().chain([MANY_PER_SECOND]) {
+    for per_second in [LIVE_PER_SECOND, MANY_PER_SECOND] {
         load.per_second = per_second;
         let rate =
-            if per_second == LIVE_PER_SECOND { String::new() } else { format!("at {per_second} a second: ") };
-        let backtest = load.beside(&format!("{rate}{BACKTEST} of {events} events"), || {
+            if per_second == LIVE_PER_SECOND { String::new() } else { format!("{per_second} payments/s: ") };
+        let backtest = load.beside(&format!("{rate}backtest of {events} events"), || {
             count(&["backtest"], pack, "/policies/0/after/decisions", events)
         })?;
         let seconds = backtest.seconds;
-        phases.extend([backtest, load.beside(&format!("{rate}{QUIET}"), || quiet(seconds))?]);
+        phases.extend([backtest, load.beside(&format!("{rate}none"), || quiet(seconds))?]);
     }
     load.per_second = LIVE_PER_SECOND;
     phases.extend([
-        load.beside("`rules verify`, which replays all partitions together", || {
-            count(&["verify"], Path::new("noon"), "/policies/0/after/decisions", events)
+        load.beside("`rules verify`", || {
+            count(&["verify"], Path::new("lifecycle"), "/policies/0/after/decisions", events)
         })?,
-        load.beside("a loop outside the node that takes a core", busy)?,
-        load.beside(&format!("{some} chargebacks"), || {
-            count(&["label", "--as", "chargeback", "noon.pay"], ids, "/labelled", some)
+        load.beside("busy loop in another process", busy)?,
+        load.beside(&format!("import of {some} chargebacks"), || {
+            count(&["label", "--as", "chargeback", "lifecycle.pay"], ids, "/labelled", some)
         })?,
-        load.beside("a report", || count(&["report"], pack, "/policies/0/all/frauds", some))?,
-        load.beside(&format!("a list of {some}"), || {
+        load.beside("`rules report`", || count(&["report"], pack, "/policies/0/all/frauds", some))?,
+        load.beside(&format!("import of {some} list entries"), || {
             count(&["list", "blocked", "--file"], ids, "/put", some)
         })?,
     ]);
@@ -149,9 +129,7 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     node.deploy(pack)?;
     let mut findings = None;
     phases.push(
-        load.beside("a timer for each payment", || {
-            find(node.connect()?).map(|phase| findings = Some(phase))
-        })?,
+        load.beside("one timer per payment", || find(node.connect()?).map(|phase| findings = Some(phase)))?,
     );
     phases.extend(findings);
     Ok(phases)
@@ -194,7 +172,7 @@ fn find(mut socket: TcpStream) -> Result<Phase> {
         }
         latencies_ns.push(clock::now_ns() - sent_ns);
     }
-    Ok(Phase::new("from a finding to its force", began_ns, latencies_ns))
+    Ok(Phase::new("delay until a tag takes effect", began_ns, latencies_ns))
 }
 
 struct Load {

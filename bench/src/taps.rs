@@ -1,7 +1,6 @@
 //! `bench taps`: the same taps judged by each contender in turn, on the same machine, in one run.
 
 use anyhow::Context;
-use serde::Serialize;
 
 use crate::contenders::{Contender, Kind, Options, Shape, aeron};
 use crate::load::closed_loop::{self, Closed};
@@ -35,14 +34,12 @@ pub(crate) struct Plan {
 }
 
 /// One contender's figures. Latencies are those of the open loop at half the saturated rate.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default)]
 pub(crate) struct Figures {
     pub(crate) name: &'static str,
     pub(crate) version: String,
     pub(crate) connections: usize,
     pub(crate) window: usize,
-    /// How many runs the figures are the medians of.
-    pub(crate) runs: usize,
     pub(crate) decisions_per_s: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
@@ -155,7 +152,6 @@ fn measure(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Figures
         version: contender.version(),
         connections: shape.connections,
         window: shape.window,
-        runs: 1,
         decisions_per_s: per_second.round(),
         p50_ms: half.tally.latency_ms(0.5),
         p99_ms: half.tally.latency_ms(0.99),

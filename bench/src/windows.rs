@@ -1,12 +1,10 @@
 //! `bench windows`: how the time of a decision depends on the number of events in its entity's windows.
 
 use crate::{
-    median,
     policy_harness::{PolicyHarness, START_US, take_turns},
     transit::random::Random,
 };
 use anyhow::{Context as _, ensure};
-use serde::Serialize;
 use std::sync::Arc;
 use tollgate_engine::call::Target;
 use tollgate_registry::Registry;
@@ -32,7 +30,6 @@ entities = { user = "user_id", merchant = { column = "merchant_id", read = "stri
 otherwise = { action = "PASS" }
 "#;
 
-#[derive(Serialize)]
 pub(crate) struct Figure {
     pub(crate) entity: &'static str,
     /// Whose events they are.
@@ -42,9 +39,6 @@ pub(crate) struct Figure {
     /// The time in units of that with ten events.
     pub(crate) ratio: f64,
 }
-
-/// Each figure is the median of so many rounds.
-pub(crate) const ROUNDS: usize = 3;
 
 /// Whose windows are asked for, and where its events lie.
 #[derive(Clone, Copy)]
@@ -68,12 +62,9 @@ pub(crate) fn run(events_max: u32, calls: u32) -> anyhow::Result<Vec<Figure>> {
     let sizes: Vec<u32> = smaller.chain([events_max]).collect();
     let mut figures = Vec::new();
     for entity in ENTITIES {
-        let rounds = (0..ROUNDS).map(|_| round(entity, &sizes, calls)).collect::<anyhow::Result<Vec<_>>>()?;
-        let median_ns =
-            |size: usize| median::middle(rounds.iter().map(|round| round[size]).collect(), f64::total_cmp);
-        for (size, &events) in sizes.iter().enumerate() {
-            let decision_ns = median_ns(size);
-            let ratio = decision_ns / median_ns(0);
+        let times_ns = round(entity, &sizes, calls)?;
+        for (&events, &decision_ns) in sizes.iter().zip(&times_ns) {
+            let ratio = decision_ns / times_ns[0];
             figures.push(Figure { entity: entity.name, users: entity.users, events, decision_ns, ratio });
         }
     }

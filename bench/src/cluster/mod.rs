@@ -17,12 +17,11 @@ use crate::{
         open_loop::{self, Open, OpenResult},
     },
     machine,
-    median::middle,
     node::history::{self, History},
+    samples::Samples,
     transit::stream::TapStream,
 };
 use local_cluster::LocalCluster;
-use serde::Serialize;
 use std::time::Duration;
 
 const LATENCY_RATE: f64 = 10_000.0;
@@ -37,86 +36,43 @@ pub(crate) struct Plan {
     pub(crate) stall_seconds: f64,
 }
 
-/// One line of the table.
-#[derive(Serialize)]
-pub(crate) struct Figure {
-    measure: String,
-    value: String,
-}
-
 struct Run<'a> {
     plan: &'a Plan,
     stream: TapStream,
-    figures: Vec<Figure>,
+    samples: &'a mut Samples,
 }
 
-pub(crate) fn run(plan: &Plan, options: &Options) -> anyhow::Result<Vec<Figure>> {
+pub(crate) fn run(plan: &Plan, options: &Options, samples: &mut Samples) -> anyhow::Result<()> {
     let History { seed, population, .. } = plan.history;
-    let mut run = Run { plan, stream: TapStream::new(seed, population), figures: Vec::new() };
-    let mut ratios = Vec::new();
-    drop(run.pair(options, &mut ratios)?);
-    // The single node stays with its trio: memory that is given back slows a virtual machine's disk.
-    let (single, mut trio) = run.pair(options, &mut ratios)?;
-    let stream = run.stream.clone();
-    run.latency("one node", &single)?;
-    run.stream = stream;
+    let mut run = Run { plan, stream: TapStream::new(seed, population), samples };
+    let mut single = [Tollgate::start(options, "sync", Purpose::Speed)?];
+    let single_rate = run.fill("one node", &mut single, 0)?;
+    run.latency("one node", &single[0])?;
+    drop(single);
+    let mut trio = LocalCluster::start(options)?;
+    let leader = trio.leader()?;
+    let rate = run.fill("three nodes", &mut trio.nodes, leader)?;
+    run.samples.record("Saturated", "three nodes", &[("Relative to one node", rate / single_rate)]);
     run.latencies(&trio)?;
+    run.restarts(&mut trio)?;
     run.over_all_partitions(&trio)?;
     run.silences(&mut trio)?;
-    drop((single, trio));
-    let (single, mut trio) = run.pair(options, &mut ratios)?;
-    run.note("three nodes beside one, the median", format!("{:.2} x", middle(ratios, f64::total_cmp)));
-    run.restarts(&mut trio)?;
-    drop((single, trio));
+    drop(trio);
     run.cut_cables(options)?;
-    run.idle(&LocalCluster::start(&Options { partitions: Some(16), ..options.clone() })?)?;
-    Ok(run.figures)
-}
-
-fn table(figures: &[Figure]) -> String {
-    let lines = figures.iter().map(|figure| format!("| {} | {} |\n", figure.measure, figure.value));
-    format!("| measure | value |\n|---|---|\n{}", lines.collect::<String>())
-}
-
-pub(crate) fn text(figures: &[Figure]) -> String {
-    format!(
-        "{}\nAll nodes and the generator share the machine and its disk. Microseconds are processor time for a decision, the \
-         leader's first. Latencies are p50 / p99 / p99.9, open loop. A silence is the longest time without a decision, for a \
-         client that taps {PROBE_RATE} times a second through a node that survives. Half load is half of what the three nodes \
-         decide once they have their history. \"disk\" is the slowest sync meanwhile of a file that is nobody's.\n",
-        table(figures)
-    )
+    run.idle(&LocalCluster::start(&Options { partitions: Some(16), ..options.clone() })?)
 }
 
 fn processor_seconds(nodes: &[Tollgate]) -> Vec<f64> {
     nodes.iter().map(|node| machine::processor_seconds(node.process_id())).collect()
 }
 
-fn quantiles(result: &OpenResult) -> String {
-    result.tally.first_failure.iter().for_each(|failure| eprintln!("the first failure: {failure}"));
-    let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| result.tally.latency_ms(quantile));
-    let (slowest, failed) = (result.tally.max_latency_ms(), result.tally.counts.failed);
-    format!("{p50:.2} / {p99:.1} / {p999:.1} ms, slowest {slowest:.0} ms, {failed} failed")
-}
-
 impl Run<'_> {
-    fn note(&mut self, measure: &str, value: String) {
-        eprintln!("{measure}: {value}");
-        self.figures.push(Figure { measure: measure.to_owned(), value });
-    }
-
-    /// Fills a single node, then three, and adds their ratio. A shared host changes its speed within a
-    /// minute, so one pair says little.
-    fn pair(&mut self, options: &Options, ratios: &mut Vec<f64>) -> anyhow::Result<(Tollgate, LocalCluster)> {
-        let name = |nodes| format!("{nodes}, run {}", ratios.len() + 1);
-        let mut single = [Tollgate::start(options, "sync", Purpose::Speed)?];
-        let single_rate = self.fill(&name("one node"), &mut single, 0)?;
-        let mut trio = LocalCluster::start(options)?;
-        let leader = trio.leader()?;
-        let rate = self.fill(&name("three nodes"), &mut trio.nodes, leader)?;
-        ratios.push(rate / single_rate);
-        let [single] = single;
-        Ok((single, trio))
+    fn record_latency(&mut self, table: &str, row: &str, OpenResult { tally, .. }: &OpenResult) {
+        eprintln!("measured: {row}");
+        tally.first_failure.iter().for_each(|failure| eprintln!("first failure: {failure}"));
+        let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| tally.latency_ms(quantile));
+        self.samples.record_latency(table, row, [p50, p99, p999, tally.max_latency_ms()]);
+        self.samples.record(table, row, &[("Errors", tally.counts.failed as f64)]);
     }
 
     /// Loads the cards and sends the history from its beginning, at full speed; decisions a second.
@@ -127,11 +83,11 @@ impl Run<'_> {
         machine::settle()?;
         let before = processor_seconds(nodes);
         let rate = self.saturate(&nodes[leader], taps)?;
-        let used = processor_seconds(nodes).into_iter().zip(before);
-        let mut used: Vec<_> =
-            used.map(|(after, before)| format!("{:.2}", (after - before) * 1e6 / taps as f64)).collect();
-        used.swap(0, leader);
-        self.note(&format!("{name}: {taps} taps"), format!("{rate:.0} a second; {} µs", used.join(", ")));
+        self.samples.record("Saturated", name, &[("Decisions/s", rate)]);
+        for (node, (after, before)) in processor_seconds(nodes).into_iter().zip(before).enumerate() {
+            let column = if node == leader { "Leader CPU µs/call" } else { "Follower CPU µs/call" };
+            self.samples.record("Saturated", name, &[(column, (after - before) * 1e6 / taps as f64)]);
+        }
         Ok(rate)
     }
 
@@ -165,22 +121,23 @@ impl Run<'_> {
         })
     }
 
-    /// The same, and notes the latencies beside the longest time that the disk stood still. `work` answers
-    /// what is said before them.
-    fn note_during(
+    /// Sends taps while `work` runs, and records their latency, the duration and the slowest disk sync.
+    fn record_during(
         &mut self,
-        measure: &str,
+        row: &str,
         through: Vec<Connection>,
         calls_per_s: f64,
-        work: impl FnOnce() -> anyhow::Result<String> + Send,
+        work: impl FnOnce() -> anyhow::Result<()> + Send,
     ) -> anyhow::Result<OpenResult> {
-        let (mut words, mut disk_ms) = (String::new(), 0.0);
+        let (mut seconds, mut disk_ms) = (0.0, 0.0);
         let result = self.during(through, calls_per_s, || {
+            let start_ns = clock::now_ns();
             let (outcome, slowest_ms) = machine::watch_disk(work)?;
-            (words, disk_ms) = (outcome?, slowest_ms);
-            Ok(())
+            (seconds, disk_ms) = ((clock::now_ns() - start_ns) as f64 / 1e9, slowest_ms);
+            outcome
         })?;
-        self.note(measure, format!("{words}{}; disk {disk_ms:.0} ms", quantiles(&result)));
+        self.record_latency("Operation", row, &result);
+        self.samples.record("Operation", row, &[("Duration s", seconds), ("Max disk sync ms", disk_ms)]);
         Ok(result)
     }
 
@@ -189,7 +146,7 @@ impl Run<'_> {
         let open = Open { calls_per_s: LATENCY_RATE, seconds: self.plan.seconds };
         let result =
             open_loop::run(&open, &mut || self.stream.next_tap(), &mut history::connections(through)?)?;
-        self.note(&format!("{name}: latency at {LATENCY_RATE} a second"), quantiles(&result));
+        self.record_latency("10,000 taps/s", name, &result);
         Ok(())
     }
 
@@ -199,7 +156,7 @@ impl Run<'_> {
         for (whose, offset) in [("the leader", 0), ("a follower", 1)] {
             let leader = trio.leader()?;
             trio.delay_syncs((leader + offset) % 3, 20)?;
-            self.latency(&format!("each sync of {whose} 20 ms longer"), &trio.nodes[leader])?;
+            self.latency(&format!("20 ms sync delay on {whose}"), &trio.nodes[leader])?;
             trio.delay_syncs((leader + offset) % 3, 0)?;
         }
         Ok(())
@@ -211,11 +168,11 @@ impl Run<'_> {
         leader.sql(TRANSFER)?;
         let result =
             self.during(history::connections(leader)?, TAPS_RATE, || leader.transfer(1_000.0, seconds))?;
-        self.note("100000 taps a second beside 1000 transfers between cards", quantiles(&result));
+        self.record_latency("100,000 taps/s", "with 1,000 multi-partition transfers/s", &result);
         let add_column =
             || leader.sql("ALTER TABLE cards ADD COLUMN note INTEGER DEFAULT 0").and(trio.leader().map(drop));
         let result = self.during(history::connections(leader)?, TAPS_RATE, add_column)?;
-        self.note("100000 taps a second while the cards get a column", quantiles(&result));
+        self.record_latency("100,000 taps/s", "during ADD COLUMN", &result);
         Ok(())
     }
 
@@ -227,16 +184,11 @@ impl Run<'_> {
             trio.nodes[leader].signal(libc::SIGCONT);
             Ok(())
         })?;
-        self.silence(
-            &format!("the leader's disk stands still for {stall_seconds} s"),
-            1,
-            trio,
-            |trio, leader| {
-                trio.delay_syncs(leader, u32::MAX)?;
-                clock::pause(Duration::from_secs_f64(stall_seconds));
-                trio.delay_syncs(leader, 0)
-            },
-        )?;
+        self.silence(&format!("{stall_seconds} s disk stall on the leader"), 1, trio, |trio, leader| {
+            trio.delay_syncs(leader, u32::MAX)?;
+            clock::pause(Duration::from_secs_f64(stall_seconds));
+            trio.delay_syncs(leader, 0)
+        })?;
         // Or each restart would read the whole log.
         trio.take_snapshots()?;
         self.silence("SIGKILL of the leader", kills, trio, |trio, leader| {
@@ -252,13 +204,18 @@ impl Run<'_> {
         let leader = trio.leader()?;
         trio.nodes[leader].load(self.plan.history.population)?;
         machine::settle()?;
-        self.silence("the leader's cables are cut", self.plan.kills.div_ceil(5), &mut trio, |_, leader| {
-            let others = [1, 2].map(|offset| (leader + offset) % 3);
-            cables.cut(others.map(|other| [(leader, other), (other, leader)]).as_flattened());
-            clock::pause(Duration::from_secs(2));
-            cables.cut(&[]);
-            Ok(())
-        })
+        self.silence(
+            "network partition isolates the leader",
+            self.plan.kills.div_ceil(5),
+            &mut trio,
+            |_, leader| {
+                let others = [1, 2].map(|offset| (leader + offset) % 3);
+                cables.cut(others.map(|other| [(leader, other), (other, leader)]).as_flattened());
+                clock::pause(Duration::from_secs(2));
+                cables.cut(&[]);
+                Ok(())
+            },
+        )
     }
 
     /// `fault`: does something to the leader, and undoes it.
@@ -269,20 +226,11 @@ impl Run<'_> {
         trio: &mut LocalCluster,
         fault: impl Fn(&mut LocalCluster, usize) -> anyhow::Result<()> + Sync,
     ) -> anyhow::Result<()> {
-        let mut silences_ms = Vec::new();
         for time in 0..times {
             let leader = trio.leader()?;
             let through = history::connections(&trio.nodes[(leader + 1 + time % 2) % 3])?;
-            silences_ms.push(
-                self.during(through, PROBE_RATE, || fault(trio, leader))?.longest_silence_ns / 1_000_000,
-            );
-        }
-        silences_ms.sort_unstable();
-        if let Some(worst) = silences_ms.last() {
-            self.note(
-                &format!("silence: {name}"),
-                format!("median {} ms, worst {worst} ms of {times}", silences_ms[times / 2]),
-            );
+            let result = self.during(through, PROBE_RATE, || fault(trio, leader))?;
+            self.samples.record("Fault", name, &[("Outage ms", result.longest_silence_ns as f64 / 1e6)]);
         }
         Ok(())
     }
@@ -296,7 +244,7 @@ impl Run<'_> {
         let used =
             processor_seconds(&trio.nodes).into_iter().zip(before).map(|(after, before)| after - before);
         let most = used.fold(0.0, f64::max) * 100.0 / self.plan.seconds;
-        self.note("idle with 16 partitions, the busiest node", format!("{most:.1} % of a core"));
+        self.samples.record_values(&[("idle CPU of the busiest node with 16 partitions, % of a core", most)]);
         Ok(())
     }
 }

@@ -74,7 +74,7 @@ impl Redis {
 impl Contender for Redis {
     fn version(&self) -> String {
         let persistence = match self.persistence {
-            Persistence::Off => "nothing on disk",
+            Persistence::Off => "no persistence",
             Persistence::EverySecond => "AOF, appendfsync everysec",
             Persistence::Always => "AOF, appendfsync always",
         };

@@ -16,9 +16,9 @@ use anyhow::{Context as _, anyhow, ensure};
 use std::{net::SocketAddr, thread, time::Duration};
 
 const STREAM: &str = "CARD_ALERT_EXPORT";
-const BACKLOG_ROWS: u64 = 2_000_000;
+const BACKLOG_ROWS: u64 = 1_000_000;
 const STEADY_PER_S: f64 = 50_000.0;
-const STEADY_ROWS: u64 = 500_000;
+const STEADY_ROWS: u64 = 200_000;
 /// How often the lag is looked at.
 const SAMPLE: Duration = Duration::from_millis(100);
 /// Longer than any backlog takes.

@@ -31,7 +31,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 const PER_SECOND: f64 = 10_000.0;
 /// Not counted: the first calls find caches and connections cold.
 const WARM_UP: u64 = 10_000;
-const CALLS: u64 = WARM_UP + 100_000;
+const CALLS: u64 = WARM_UP + 30_000;
 const SEED: u64 = 1;
 /// Less than the second within which another entry is fraud.
 const AGAIN_MS: i64 = 500;

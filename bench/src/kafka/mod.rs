@@ -49,27 +49,17 @@ const CONSUME_LONG: &str = "consume a long stream";
 /// What is measured, how often.
 pub(crate) struct Plan {
     pub(crate) records: u64,
-    pub(crate) runs: u8,
 }
 
-/// Measures each kind of work in turn, `runs` times, and takes the medians.
+/// Measures each workload on Tollgate and then on Apache Kafka.
 pub(crate) fn run(plan: &Plan, options: &Options) -> anyhow::Result<Vec<Figure>> {
     let generator = Generator::find()?;
     let options = Options { partitions: Some(PARTITIONS), ..options.clone() };
-    let mut runs: Vec<Vec<Figure>> = Vec::new();
-    for run in 0..plan.runs {
-        eprintln!("kafka: run {} of {}", run + 1, plan.runs);
-        let (mut figures, alert_bytes) = of_tollgate(plan, &generator, &options).context("Tollgate")?;
-        let broker = Broker::start().context("Apache Kafka")?;
-        figures.extend(of_kafka(plan, &generator, &broker, alert_bytes).context("Apache Kafka")?);
-        figures.extend(export::run(broker.address, &options).context("Tollgate's export to Apache Kafka")?);
-        runs.push(figures);
-    }
-    let medians = (0..runs[0].len()).map(|at| {
-        let same_work: Vec<&Figure> = runs.iter().map(|figures| &figures[at]).collect();
-        figure::median_of(&same_work)
-    });
-    Ok(medians.collect())
+    let (mut figures, alert_bytes) = of_tollgate(plan, &generator, &options).context("Tollgate")?;
+    let broker = Broker::start().context("Apache Kafka")?;
+    figures.extend(of_kafka(plan, &generator, &broker, alert_bytes).context("Apache Kafka")?);
+    figures.extend(export::run(broker.address, &options).context("Tollgate's export to Apache Kafka")?);
+    Ok(figures)
 }
 
 /// `alert_bytes`: of the records that are read, as many as Tollgate's have.
@@ -133,7 +123,7 @@ fn of_tollgate(plan: &Plan, generator: &Generator, options: &Options) -> anyhow:
     let figures = vec![
         figure("append, synced", synced.records_per_s),
         figure("append, idempotent, synced", numbered.records_per_s),
-        figure("recharge: a procedure a record, idempotent, synced", carried_out),
+        figure("one procedure call per record, idempotent, synced", carried_out),
         figure(CONSUME, consumed.records_per_s),
         Figure::new("tollgate", CONSUME_LONG, long, consumed_long.records_per_s),
         decided,

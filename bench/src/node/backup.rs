@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use serde::Serialize;
 
 use super::history::{self, History};
 use super::http;
@@ -20,9 +19,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// A backup that has not caught up by then never will.
 const CATCHING_UP_LIMIT: Duration = Duration::from_secs(600);
 
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Backup {
-    pub(crate) name: &'static str,
     pub(crate) taps: u64,
     pub(crate) taps_per_s: f64,
     pub(crate) p999_ms: f64,
@@ -37,7 +35,11 @@ pub(crate) struct Backup {
 
 /// Half of the taps, a snapshot, and the other half while that is written and copied.
 pub(crate) fn run(history: &History, place: &str, per_s: f64, options: &Options) -> anyhow::Result<Backup> {
-    let place = format!("{}/bench-{}", place.trim_end_matches('/'), std::process::id());
+    let mut place =
+        format!("{}/bench-{}-{}", place.trim_end_matches('/'), std::process::id(), clock::now_ns());
+    if !place.contains("://") {
+        place = std::path::absolute(&place)?.display().to_string();
+    }
     let mut node = history.start(options)?;
     node.stop();
     node.configure(&format!("\n[backup]\nto = {place:?}\n"))?;
@@ -78,7 +80,7 @@ pub(crate) fn run(history: &History, place: &str, per_s: f64, options: &Options)
     let back_s = seconds_since(start_ns);
     history::tables_with(&node, taps + 1)?;
     let (taps_per_s, p999_ms) = ((taps as f64 / load_s).round(), load.tally.latency_ms(0.999));
-    Ok(Backup { name: "backup", taps, taps_per_s, p999_ms, behind_max_s, written_mib, restore_s, back_s })
+    Ok(Backup { taps, taps_per_s, p999_ms, behind_max_s, written_mib, restore_s, back_s })
 }
 
 fn status(address: SocketAddr) -> anyhow::Result<serde_json::Value> {

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use serde::Serialize;
 
 use super::history::{self, Filled, History};
 use super::http;
@@ -21,9 +20,8 @@ const TURNS: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(10);
 
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Consoles {
-    pub(crate) name: &'static str,
     pub(crate) consoles: usize,
     /// Decisions a second in each phase.
     pub(crate) without_per_s: Vec<f64>,
@@ -49,7 +47,7 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
         without_per_s.push(phase(0)?);
         with_per_s.push(phase(CONSOLES)?);
     }
-    Ok(Consoles { name: "consoles", consoles: CONSOLES, without_per_s, with_per_s })
+    Ok(Consoles { consoles: CONSOLES, without_per_s, with_per_s })
 }
 
 /// One console on its page Live.

@@ -2,16 +2,14 @@
 //! size.
 
 use anyhow::Context;
-use serde::Serialize;
 
 use super::history::{self, History};
 use crate::contenders::tollgate::{Purpose, Tollgate};
 use crate::contenders::{Contender, Options};
 use crate::machine;
 
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Memory {
-    pub(crate) name: &'static str,
     pub(crate) cards: f64,
     pub(crate) taps: f64,
     /// Gauge bytes of table cards with its indexes, by row.
@@ -38,7 +36,6 @@ pub(crate) fn run(history: &History, options: &Options) -> anyhow::Result<Memory
         |name: &str| tables.get(name).copied().with_context(|| format!("/metrics has no table {name}"));
     let (cards, taps) = (size("cards")?, size("card_events")?);
     Ok(Memory {
-        name: "memory",
         cards: cards.rows,
         taps: taps.rows,
         bytes_per_card: cards.bytes / cards.rows,

@@ -15,16 +15,14 @@ use crate::{
     transit::{reference::Outcome, stream::TapStream},
 };
 use anyhow::{Context, ensure};
-use serde::Serialize;
 use std::{path::Path, time::Duration};
 
 /// How long a snapshot of everything may take.
 pub(crate) const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
 pub(crate) const SNAPSHOT_PATH: &str = "/api/v1/admin/snapshot";
 
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Recovery {
-    pub(crate) name: &'static str,
     pub(crate) taps: u64,
     pub(crate) directory_mib: u64,
     /// From the start of the process to the first answered tap.
@@ -43,14 +41,7 @@ pub(crate) fn run(history: &History, options: &Options) -> anyhow::Result<Recove
     let taking_snapshot_s = seconds_since(start_ns);
     let snapshot_s =
         crash_and_recover(&mut filled, history.taps + 1).context("recovering from the snapshot")?;
-    Ok(Recovery {
-        name: "recovery",
-        taps: history.taps,
-        directory_mib,
-        log_only_s,
-        snapshot_s,
-        taking_snapshot_s,
-    })
+    Ok(Recovery { taps: history.taps, directory_mib, log_only_s, snapshot_s, taking_snapshot_s })
 }
 
 /// Kills the node, starts it again, and returns the seconds until it has judged a tap. Each of the `taps` it

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
-use serde::Serialize;
 
 use super::history::{self, Filled, History};
 use crate::clock;
@@ -15,9 +14,8 @@ use crate::load::open_loop::{self, Open};
 use crate::machine;
 use tollgate_testkit::many_rules;
 
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Schema {
-    pub(crate) name: &'static str,
     /// Cards the node held: the rows of the table that gets a column.
     pub(crate) cards: u64,
     pub(crate) calls_per_s: f64,
@@ -29,7 +27,7 @@ pub(crate) struct Schema {
 }
 
 /// Latencies in ms.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Phase {
     pub(crate) change: String,
     pub(crate) p50_ms: f64,
@@ -125,5 +123,5 @@ pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options
     let final_share =
         open.calls_per_s / history::saturate(&plan, &mut stream, &mut connections)?.per_second();
     let cards = history.population.len() as u64;
-    Ok(Schema { name: "schema", cards, calls_per_s: open.calls_per_s.round(), share, final_share, phases })
+    Ok(Schema { cards, calls_per_s: open.calls_per_s.round(), share, final_share, phases })
 }

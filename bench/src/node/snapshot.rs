@@ -5,8 +5,6 @@ use std::net::SocketAddr;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use serde::Serialize;
-
 use super::history::{self, Filled, History};
 use super::http;
 use super::recovery::{SNAPSHOT_LIMIT, SNAPSHOT_PATH};
@@ -16,9 +14,8 @@ use crate::load::closed_loop::Closed;
 use crate::load::open_loop::{self, Open};
 use crate::load::tally::Tally;
 
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Snapshot {
-    pub(crate) name: &'static str,
     /// Taps the node held before.
     pub(crate) taps: u64,
     pub(crate) saturated_per_s: f64,
@@ -27,7 +24,7 @@ pub(crate) struct Snapshot {
 }
 
 /// One load without and with a snapshot, latencies in ms.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Pair {
     pub(crate) quiet_p999_ms: f64,
     pub(crate) quiet_max_ms: f64,
@@ -64,13 +61,7 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
     let trigger = self::trigger(node.http());
     let during_half = open_loop::run(&open, &mut || stream.next_tap(), &mut connections)?;
     let half_rate = Pair::new(&quiet_half.tally, &during_half.tally, finished(trigger)?);
-    Ok(Snapshot {
-        name: "snapshot",
-        taps: history.taps,
-        saturated_per_s: quiet.per_second().round(),
-        saturated,
-        half_rate,
-    })
+    Ok(Snapshot { taps: history.taps, saturated_per_s: quiet.per_second().round(), saturated, half_rate })
 }
 
 /// Asks for a snapshot half a second from now, from a thread of its own; it returns the seconds taken.

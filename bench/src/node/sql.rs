@@ -21,7 +21,6 @@ use crate::{
     },
 };
 use anyhow::ensure;
-use serde::Serialize;
 use std::time::Duration;
 
 /// They do what TopUp and RechargeCard do.
@@ -41,13 +40,11 @@ const DDL: &str = "
 
 /// The names in Rust, how many of card, amount and station they take, and what they do.
 const PROCEDURES: [(&str, usize, &str); 2] = [
-    ("TopUp", 2, "one row read and updated by its key"),
+    ("TopUp", 2, "read and update one row by key"),
     ("RechargeCard", 3, "RechargeCard: a join, an update and an alert"),
 ];
 
-/// The procedures take turns, and so do the phases, because a machine's speed drifts.
-const TURNS: usize = 5;
-const CALLS_PER_TURN: u64 = 1_000_000;
+const CALLS: u64 = 1_000_000;
 
 const QUERIES: [&str; 6] = [
     "SELECT station_id, COUNT(*) FROM card_events GROUP BY station_id",
@@ -62,9 +59,8 @@ const QUERIES: [&str; 6] = [
 const PANELS: usize = 10;
 const REFRESH: Duration = Duration::from_secs(5);
 
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Sql {
-    pub(crate) name: &'static str,
     pub(crate) taps: u64,
     /// What each procedure does, and its calls a second when the node is saturated: in Rust, and in SQL.
     pub(crate) procedures: Vec<(&'static str, [f64; 2])>,
@@ -74,7 +70,7 @@ pub(crate) struct Sql {
 }
 
 /// Latencies of taps, in ms.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Phase {
     pub(crate) panels: usize,
     /// Half of what the node could do just before.
@@ -103,17 +99,13 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
     }
     let full = Closed { window: node.shape().window, seconds: seconds / 5.0, max_calls: u64::MAX };
     let mut phases = Vec::new();
-    for _ in 0..TURNS {
-        // The node gets slower as histories grow and cards run empty, so its full rate is measured anew.
-        let taps_per_s =
-            history::saturate(&full, &mut stream, &mut history::connections(&node)?)?.per_second();
-        machine::settle()?;
-        let open = Open { calls_per_s: (taps_per_s / 2.0).round(), seconds };
-        for panels in [0, PANELS] {
-            phases.push(phase(&node, &mut stream, &open, panels)?);
-        }
+    let taps_per_s = history::saturate(&full, &mut stream, &mut history::connections(&node)?)?.per_second();
+    machine::settle()?;
+    let open = Open { calls_per_s: (taps_per_s / 2.0).round(), seconds };
+    for panels in [0, PANELS] {
+        phases.push(phase(&node, &mut stream, &open, panels)?);
     }
-    Ok(Sql { name: "sql", taps: history.taps, procedures, queries, phases })
+    Ok(Sql { taps: history.taps, procedures, queries, phases })
 }
 
 /// The milliseconds until the answer is there.
@@ -160,24 +152,19 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &Open, panels: usize) ->
 fn procedures(history: &History, options: &Options) -> anyhow::Result<Vec<(&'static str, [f64; 2])>> {
     let tollgate_binary = options.tollgate_binary.with_file_name("examples/top_up");
     let path = tollgate_binary.display();
-    ensure!(
-        tollgate_binary.exists(),
-        "{path} is missing: cargo build --profile dist --features full --example top_up"
-    );
+    ensure!(tollgate_binary.exists(), "{path} is missing: cargo build --release --example top_up");
     let node = history.start(&Options { tollgate_binary, ..options.clone() })?;
     node.sql(DDL)?;
     let mut stream = TapStream::new(history.seed, history.population);
-    let plan = Closed { window: node.shape().window, seconds: 10.0, max_calls: CALLS_PER_TURN };
+    let plan = Closed { window: node.shape().window, seconds: 10.0, max_calls: CALLS };
     let mut rates = PROCEDURES.map(|(_, _, label)| (label, [0.0; 2]));
-    for _ in 0..TURNS {
-        for ((name, parameters, _), (_, rates)) in PROCEDURES.into_iter().zip(&mut rates) {
-            for (ending, rate) in ["", "BySql"].into_iter().zip(rates) {
-                let codec = || Box::new(RechargeCodec { procedure: format!("{name}{ending}"), parameters });
-                let connect = |_| Connection::new(node.connect()?, codec());
-                let mut connections =
-                    (0..Tollgate::CONNECTIONS).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
-                *rate += history::saturate(&plan, &mut stream, &mut connections)?.per_second() / TURNS as f64;
-            }
+    for ((name, parameters, _), (_, rates)) in PROCEDURES.into_iter().zip(&mut rates) {
+        for (ending, rate) in ["", "BySql"].into_iter().zip(rates) {
+            let codec = || Box::new(RechargeCodec { procedure: format!("{name}{ending}"), parameters });
+            let connect = |_| Connection::new(node.connect()?, codec());
+            let mut connections =
+                (0..Tollgate::CONNECTIONS).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
+            *rate = history::saturate(&plan, &mut stream, &mut connections)?.per_second();
         }
     }
     Ok(rates.to_vec())

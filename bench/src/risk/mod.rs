@@ -9,9 +9,7 @@ pub(crate) mod service;
 
 use crate::contenders::Options;
 use engines::{drools::Drools, esper::Esper};
-use serde::Serialize;
 use service::fastapi::FastApi;
-use std::collections::BTreeSet;
 
 /// What `--contenders` accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -28,18 +26,17 @@ pub(crate) enum Kind {
 
 pub(crate) struct Plan {
     pub(crate) contenders: Vec<Kind>,
-    pub(crate) runs: u8,
     pub(crate) options: Options,
     pub(crate) service: service::Plan,
     pub(crate) engines: engines::Plan,
 }
 
-#[derive(Default, Serialize)]
+#[derive(Default)]
 pub(crate) struct Figures {
     pub(crate) services: Vec<service::Figures>,
     pub(crate) engines: Vec<engines::Figures>,
     /// The contenders that could not be measured; why, stderr says.
-    pub(crate) failed: BTreeSet<&'static str>,
+    pub(crate) failed: Vec<&'static str>,
 }
 
 impl Kind {
@@ -73,46 +70,14 @@ impl Kind {
     }
 }
 
-/// Measures the contenders in turn, `runs` times, and takes the medians. A contender that cannot be measured
-/// does not cost the others their figures.
+/// Measures each system in turn. A failure is recorded and does not stop the others.
 pub(crate) fn run(plan: &Plan) -> Figures {
-    let mut all = Figures::default();
-    for run in 0..plan.runs {
-        eprintln!("risk: run {} of {}", run + 1, plan.runs);
-        for kind in &plan.contenders {
-            if let Err(error) = kind.measure(plan, &mut all) {
-                eprintln!("{}: {error:#}", kind.name());
-                all.failed.insert(kind.name());
-            }
+    let mut results = Figures::default();
+    for kind in &plan.contenders {
+        if let Err(error) = kind.measure(plan, &mut results) {
+            eprintln!("{}: {error:#}", kind.name());
+            results.failed.push(kind.name());
         }
     }
-    let services = alike(&all.services, |one| one.name);
-    let engines = alike(&all.engines, |one| (one.name, one.work.clone()));
-    Figures {
-        services: services.iter().map(|runs| service::median_of(runs)).collect(),
-        engines: engines.iter().map(|runs| engines::median_of(runs)).collect(),
-        failed: all.failed,
-    }
-}
-
-/// Puts together what has the same key, in the order of the first of each.
-fn alike<T: Clone, K: PartialEq>(all: &[T], key: impl Fn(&T) -> K) -> Vec<Vec<T>> {
-    let mut groups: Vec<Vec<T>> = Vec::new();
-    for one in all {
-        match groups.iter_mut().find(|group| key(&group[0]) == key(one)) {
-            Some(group) => group.push(one.clone()),
-            None => groups.push(vec![one.clone()]),
-        }
-    }
-    groups
-}
-
-#[cfg(test)]
-mod tests {
-    use super::alike;
-
-    #[test]
-    fn runs_of_the_same_are_put_together() {
-        assert_eq!(alike(&[3, 10, 5, 7, 12], |one| one % 2), [vec![3, 5, 7], vec![10, 12]]);
-    }
+    results
 }

@@ -78,7 +78,6 @@ fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Res
         version: cluster.version.clone(),
         connections: 1,
         window,
-        runs: 1,
         decisions_per_s: per_second.round(),
         p50_ms: half.tally.latency_ms(0.5),
         p99_ms: half.tally.latency_ms(0.99),

@@ -12,11 +12,9 @@ mod rules;
 pub(super) mod tollgate;
 mod work;
 
-use crate::median::middle;
 use anyhow::{Context as _, ensure};
 use payments::Payment;
 use rules::Rule;
-use serde::Serialize;
 use work::Work;
 
 /// Of the stream, on average: ten days of it, so that payments leave the longest window, too.
@@ -53,7 +51,7 @@ pub(crate) struct Plan {
 }
 
 /// One engine's figures at one kind of work.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub(crate) struct Figures {
     pub(crate) name: &'static str,
     pub(crate) version: String,
@@ -92,12 +90,6 @@ pub(super) fn run(
         });
     }
     Ok(())
-}
-
-/// Of the same work in each run. Panics if there is no run.
-pub(super) fn median_of(runs: &[Figures]) -> Figures {
-    let rates = runs.iter().map(|run| run.payments_per_s).collect();
-    Figures { payments_per_s: middle(rates, f64::total_cmp), ..runs[0].clone() }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ impl fmt::Display for Work {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Work::Windows => write!(formatter, "8 windows"),
-            Work::Rules(rules) => write!(formatter, "{rules} rules, windows given"),
+            Work::Rules(rules) => write!(formatter, "{rules} rules, precomputed windows"),
             Work::Decisions(rules) => write!(formatter, "8 windows and {rules} rules"),
         }
     }

@@ -13,7 +13,6 @@ mod verification;
 use std::net::{SocketAddr, TcpStream};
 
 use anyhow::Context as _;
-use serde::Serialize;
 
 use crate::{
     load::{
@@ -22,7 +21,6 @@ use crate::{
         tally::Tally,
     },
     machine,
-    median::middle,
     transit::random::Random,
     wire::http::{HttpCodec, post},
 };
@@ -65,7 +63,7 @@ pub(crate) struct Plan {
 
 /// One service's figures. Latencies are those of the open loop at half the saturated rate. Those of
 /// the saturated phase are 0 for a service that had none.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Figures {
     pub(crate) name: &'static str,
     pub(crate) version: String,
@@ -166,22 +164,4 @@ fn connect(address: SocketAddr, callers: usize) -> anyhow::Result<Vec<Connection
         Connection::new(socket, Box::new(HttpCodec))
     };
     (0..callers).map(one).collect()
-}
-
-/// Of the same service in each run. Panics if there is no run.
-pub(super) fn median_of(runs: &[Figures]) -> Figures {
-    let median = |figure: fn(&Figures) -> f64| middle(runs.iter().map(figure).collect(), f64::total_cmp);
-    Figures {
-        answers_per_s: median(|run| run.answers_per_s),
-        saturated_p99_ms: median(|run| run.saturated_p99_ms),
-        processor_us_per_answer: median(|run| run.processor_us_per_answer),
-        p50_ms: median(|run| run.p50_ms),
-        p99_ms: median(|run| run.p99_ms),
-        p999_ms: median(|run| run.p999_ms),
-        max_ms: median(|run| run.max_ms),
-        generator_late_ms: median(|run| run.generator_late_ms),
-        // A failure in any run is one too many.
-        errors: runs.iter().map(|run| run.errors).sum(),
-        ..runs[0].clone()
-    }
 }

@@ -37,7 +37,7 @@ pub(in crate::risk) fn run(beside: &Figures, plan: &Plan, directory: &Path) -> a
     let server = std::thread::spawn(move || serve(sockets, &log));
     let figures = Figures {
         name: "null",
-        version: format!("it syncs what comes and judges nothing, at the half rate of {}", beside.name),
+        version: format!("baseline without rules, at the same request rate as {}", beside.name),
         callers: beside.callers,
         ..Figures::default()
     };
