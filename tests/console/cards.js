@@ -1,5 +1,4 @@
-// The first minute on an empty node, and the page of one card or account, with real servers. support.js says
-// how to run it.
+// Tests the quickstart and entity pages against real servers. See support.js for usage.
 "use strict";
 
 const assert = require("node:assert/strict");
@@ -10,7 +9,7 @@ const path = require("node:path");
 const { promisify } = require("node:util");
 const support = require("./support");
 
-const { checkLooks, checkStates, checkTree, heading, heading2, open, press, tabTo, write } = support;
+const { checkAppearance, checkStates, checkTree, heading, heading2, open, press, tabTo, write } = support;
 const PAYMENTS = path.join(__dirname, "../../procedures/packs/payments");
 
 let node;
@@ -22,13 +21,13 @@ async function search(page, text) {
 }
 
 const checks = {
-  async "a newcomer has an empty node decide, and takes the call along"() {
+  async "quickstart makes a first decision and shows working code samples"() {
     const { page, close } = await open(`${node.base}/`);
-    await heading(page, "This node works. Have it make its first decision.");
+    await heading(page, "This node is running. Send an event to get your first decision.");
     await press(page, page.getByRole("button", { name: "Tap" }));
     await page.getByText("Remaining Balance: 47.50").waitFor();
-    await page.getByText("3 of 3 rules did not hit").waitFor();
-    await checkLooks(page, "start");
+    await page.getByText("3 of 3 rules did not match").waitFor();
+    await checkAppearance(page, "start");
 
     await write(page, page.getByLabel("Card", { exact: true }), "8");
     const program = page.locator("pre");
@@ -39,29 +38,29 @@ const checks = {
       await press(page, page.getByRole("button", { name }));
       await program.getByText(port.split(":")[1]).waitFor();
     }
-    await press(page, page.getByRole("link", { name: "Why exactly" }));
-    await heading(page, "Accepted: no rule hit.");
+    await press(page, page.getByRole("link", { name: "View details" }));
+    await heading(page, "Accepted: no rule matched.");
     await page.goto(`${node.base}/`);
-    await page.getByRole("cell", { name: "The card was not known" }).waitFor();
+    await page.getByRole("cell", { name: "The card was unknown" }).waitFor();
     await close();
   },
 
-  async "somebody finds out on the demo why card 4242 was refused"() {
+  async "search explains why demo card 4242 was declined"() {
     const demo = await support.demo("--cards", "4242", "--rate", "1");
     const { page, close } = await open(`${demo.base}/`);
-    await page.getByRole("heading", { name: "Refused, newest first" }).waitFor();
-    await search(page, "why was card 4242 refused?");
-    await heading(page, /^Card 4242 was last refused at .*: Entries at \d stations in an hour\.$/);
-    await page.getByRole("region", { name: "The rules that hit" }).getByText("entry at Alewife").waitFor();
-    await page.getByRole("region", { name: "Checked, and not the reason" }).getByText("double_tap").waitFor();
-    await checkLooks(page, "card");
+    await page.getByRole("heading", { name: "Declined, newest first" }).waitFor();
+    await search(page, "why was card 4242 declined?");
+    await heading(page, /^Card 4242 was last declined at .*: Entries at \d stations in an hour\.$/);
+    await page.getByRole("region", { name: "Matched rules" }).getByText("entry at Alewife").waitFor();
+    await page.getByRole("region", { name: "Passed checks" }).getByText("double_tap").waitFor();
+    await checkAppearance(page, "card");
     await press(page, page.getByRole("heading", { level: 1 }).getByRole("link"));
     await heading(page, /^Blocked: Entries at/);
     await close(["404"]);
     await demo.kill();
   },
 
-  async "a long history is read a page at a time, and a refusal far back is found"() {
+  async "entity history is paginated and finds an old decline"() {
     const start = Date.parse("2024-03-01T08:00:00Z");
     const tap = (hour) =>
       node.post("/api/v1/procedures/ValidateEntry", { parameters: [9, start + hour * 3_600_000, 4, 1, 0] });
@@ -73,23 +72,23 @@ const checks = {
     const { page, close } = await open(`${node.base}/console/about/card/9`);
     await heading(
       page,
-      /refused at 1 Mar 2024, 09:00:00 \(entry at Harvard\): The balance was less than the fare\./,
+      /declined at 1 Mar 2024, 09:00:00 \(entry at Harvard\): The balance was less than the fare\./,
     );
-    await heading2(page, "Newest first: 25 events, 0 refused");
+    await heading2(page, "Recent activity: 25 events, 0 declined");
     await page.keyboard.press("n");
-    await heading2(page, /^Before .*: 2 events, 1 refused/);
+    await heading2(page, /^Before .*: 2 events, 1 declined/);
     await checkTree(page, "card", (tree) =>
       tree.replace(/as of [\d:]+/, "as of TIME").replace(/code: \w{16}/, "code: RULESET"),
     );
-    await press(page, page.getByRole("link", { name: "Only refusals" }));
-    await heading2(page, "Newest first: 1 event, 1 refused");
+    await press(page, page.getByRole("link", { name: "Declined only" }));
+    await heading2(page, "Recent activity: 1 event, 1 declined");
     await page.goto(`${node.base}/console/about/card/10`);
-    await heading(page, "Card 10 is not known.");
+    await heading(page, "Card 10 not found");
     await close();
   },
 
-  async "a policy is tried, and its user is found"() {
-    // A deployment writes to its folder, so it must not run in the source tree.
+  async "quickstart sends a policy event and search finds its user"() {
+    // A deployment writes to its directory, so it must not run in the source tree.
     const copy = path.join(fs.mkdtempSync(path.join(os.tmpdir(), "pack-")), "payments");
     fs.cpSync(PAYMENTS, copy, { recursive: true });
     await node.command("rules", "deploy", copy, "--http", node.http);
@@ -97,7 +96,7 @@ const checks = {
     const { page, close } = await open(`${node.base}/console/start`);
     await write(page, page.getByLabel("user_id"), "ann");
     await page.keyboard.press("Enter");
-    await page.getByRole("link", { name: "Why exactly" }).waitFor();
+    await page.getByRole("link", { name: "View details" }).waitFor();
     for (const [name, value] of Object.entries({
       amount: "60000",
       emulator: "1",
@@ -109,12 +108,12 @@ const checks = {
     }
     await page.keyboard.press("Enter");
     await page.getByText(/^Very large amount;/).waitFor();
-    await support.picture(page, "start-policy", true);
+    await support.saveScreenshot(page, "start-policy", true);
     await tabTo(page, page.getByRole("button", { name: "Send" }));
     await search(page, "ann");
-    await heading(page, /^User ann was last refused at .*: Very large amount; /);
-    await heading2(page, "Newest first: 2 events, 1 refused");
-    await checkLooks(page, "user");
+    await heading(page, /^User ann was last declined at .*: Very large amount; /);
+    await heading2(page, "Recent activity: 2 events, 1 declined");
+    await checkAppearance(page, "user");
     await search(page, "card_events");
     await page.waitForURL(/console\/sql\?query=SELECT/);
     await close(["404"]);
@@ -124,11 +123,11 @@ const checks = {
     const empty = await support.tollgate({ keys: "compiled_schemas = false" });
     const { page, close } = await open(`${empty.base}/console/start`);
     await heading(page, "This node is running. It has no policies for you to try yet.");
-    await page.getByText("tollgate rules deploy FOLDER").waitFor();
+    await page.getByText("tollgate rules deploy DIR").waitFor();
     await close();
   },
 
-  async "these pages say when there is no answer"() {
+  async "pages show loading and error states"() {
     await checkStates(node.base, {
       "/console/start": /openapi/,
       "/console/about/card/9": /decisions\/about/,

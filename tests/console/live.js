@@ -1,5 +1,5 @@
-// The live page and that of one decision, with the made-up payments of server.js: their times and numbers
-// are known, so whole pages can be compared. support.js says how to run it.
+// Tests the live and decision pages against the mock server in server.js. Its data is deterministic, so whole
+// pages can be compared with snapshots. See support.js for usage.
 "use strict";
 
 const assert = require("node:assert/strict");
@@ -7,14 +7,23 @@ const payments = require("./payments");
 const { serve } = require("./server");
 const support = require("./support");
 
-const { BUSY, answering, checkAccessibility, checkLooks, checkTree, heading, heading2, picture } = support;
+const {
+  BUSY,
+  intercepting,
+  checkAccessibility,
+  checkAppearance,
+  checkTree,
+  heading,
+  heading2,
+  saveScreenshot,
+} = support;
 const ID = "tx1007";
 const BYTES_MAX = 100_000;
 const HEAP_BYTES_MAX = 50 << 20;
 const HOUR_S = 3600;
-const HOUR_ANSWERS = 300;
+const POLLS_PER_HOUR = 300;
 
-/** What the made-up server takes for the present. */
+/** The mock server's current time. */
 let now = payments.START_MS + 1000;
 let server;
 
@@ -37,122 +46,119 @@ const tasks = {
     await close();
   },
 
-  async "somebody finds out why a payment was refused, by its id"() {
+  async "search by ID explains a declined payment"() {
     const { page, close } = await open("/");
     await heading(page);
     await page.keyboard.press("/");
     await page.keyboard.type(ID);
     await page.keyboard.press("Enter");
-    await heading(page, /^Refused: \w/);
+    await heading(page, /^Declined: \w/);
     assert.equal(new URL(page.url()).pathname, `/console/why/${ID}`);
-    await page.getByRole("heading", { name: "The rules that hit" }).waitFor();
-    await page.getByRole("heading", { name: "Checked, and not the reason" }).waitFor();
+    await page.getByRole("heading", { name: "Matched rules" }).waitFor();
+    await page.getByRole("heading", { name: "Passed checks" }).waitFor();
     await close();
   },
 
-  async "somebody goes through the refused ones with the keyboard"() {
+  async "declined decisions can be browsed by keyboard"() {
     const { page, close } = await open("/console/");
     await page.locator("[data-row]").nth(1).waitFor();
     await page.keyboard.press("j");
     await page.keyboard.press("j");
     const id = await page.evaluate(() => document.activeElement.textContent);
     await page.keyboard.press("Enter");
-    await page.locator(".facts", { hasText: id }).waitFor();
+    await page.locator(".metadata", { hasText: id }).waitFor();
     await page.goBack();
     await page.locator("[data-row]").first().waitFor();
     await close();
   },
 
-  async "a filter is an address, and the way back leads to the one before"() {
+  async "filters update the URL and support the back button"() {
     const { page, close } = await open("/console/");
-    const shown = page.getByRole("combobox", { name: "Decision", exact: true });
-    await shown.focus();
+    const filter = page.getByRole("combobox", { name: "Decision", exact: true });
+    await filter.focus();
     await page.keyboard.type("All");
     await heading2(page, "All decisions, newest first");
     assert.equal(new URL(page.url()).searchParams.get("show"), "all");
-    assert(
-      await shown.evaluate((select) => select === document.activeElement),
-      "the keyboard is still there",
-    );
+    assert(await filter.evaluate((select) => select === document.activeElement), "the filter keeps focus");
     await page.goBack();
-    await heading2(page, "Refused, newest first");
-    assert.equal(await shown.inputValue(), "refused");
+    await heading2(page, "Declined, newest first");
+    assert.equal(await filter.inputValue(), "refused");
     await close();
   },
 
-  async "keys are listed, and pause the page"() {
+  async "shortcuts open the help dialog and pause updates"() {
     const { page, close } = await open("/console/");
     await page.getByRole("button", { name: "Pause" }).waitFor();
     await page.keyboard.press("?");
-    const keys = page.getByRole("dialog", { name: "Keys" });
+    const keys = page.getByRole("dialog", { name: "Keyboard shortcuts" });
     await keys.waitFor();
     await checkAccessibility(page);
-    // The second key comes before the browser has drawn anything.
+    // Send the second key before the browser renders the next frame.
     await Promise.all([page.keyboard.press("Escape"), page.keyboard.press("p")]);
     await keys.waitFor({ state: "hidden" });
-    await page.getByRole("button", { name: "Go on" }).waitFor();
+    await page.getByRole("button", { name: "Resume" }).waitFor();
     await page.keyboard.press("p");
     await page.getByRole("button", { name: "Pause" }).waitFor();
     await close();
   },
 
-  async "pages are finished in light and dark, wide and narrow"() {
+  async "pages render in light, dark and phone layouts"() {
     for (const [name, address] of Object.entries({ live: "/console/", why: `/console/why/${ID}` })) {
       const { page, close } = await open(address);
       await page.getByRole("table").first().waitFor();
-      await checkLooks(page, name);
+      await checkAppearance(page, name);
       await close();
     }
   },
 };
 
-/** What needs answers that are known, or a server in trouble. */
+/** Tests that need fixed responses or simulated server failures. */
 const states = {
-  async "assistive technology is told all of it"() {
+  async "accessibility trees match their snapshots"() {
     const live = await open("/console/?show=all&about=ann");
     await live.page.getByRole("link", { name: "tx1001" }).waitFor();
     await checkTree(live.page, "live");
     await live.close();
     const why = await open("/console/why/tx1007");
-    await why.page.getByText("still in force").waitFor();
+    await why.page.getByText("(active)").waitFor();
     await checkTree(why.page, "why");
     await why.close();
   },
 
-  async "a busy server is told from a lost one, and what was read stays"() {
+  async "busy and unreachable servers show distinct errors and keep loaded data"() {
     const { page, close } = await open("/console/");
     await page.locator("[data-row]").first().waitFor();
     await page.route(DECISIONS, (route) => route.fulfill(BUSY));
-    await page.getByText("The server is busy: too many calls wait.").waitFor();
+    await page.getByText("Server busy: too many pending calls.").waitFor();
     await checkAccessibility(page);
-    await picture(page, "live-busy");
+    await saveScreenshot(page, "live-busy");
     await page.unroute(DECISIONS);
     await page.route(DECISIONS, (route) => route.abort("connectionrefused"));
-    await page.getByText("This node does not answer.").waitFor();
+    await page.getByText("Cannot reach this node.").waitFor();
     await page.locator("[data-row]").first().waitFor();
     await checkAccessibility(page);
-    await picture(page, "live-lost");
+    await saveScreenshot(page, "live-lost");
     await page.unroute(DECISIONS);
     await page.getByRole("status").waitFor({ state: "detached" });
     await close(["503", "ERR_CONNECTION_REFUSED"]);
   },
 
-  async "a slow server is waited for"() {
+  async "a slow server shows the loading indicator"() {
     for (const address of ["/console/", "/console/why/tx1001"]) {
-      let answer = () => {};
-      const isAnswered = new Promise((resolve) => (answer = resolve));
-      const slow = answering(DECISIONS, (route) => isAnswered.then(() => route.continue()));
+      let release = () => {};
+      const released = new Promise((resolve) => (release = resolve));
+      const slow = intercepting(DECISIONS, (route) => released.then(() => route.continue()));
       const { page, close } = await open(address, slow);
-      await page.getByText("Asking the server").waitFor();
+      await page.getByText("Loading…").waitFor();
       await checkAccessibility(page);
-      answer();
+      release();
       await page.getByRole("table").first().waitFor();
       await close();
     }
   },
 
-  async "a server without decisions says what to do"() {
-    const nothing = {
+  async "a server without decisions shows the empty state"() {
+    const empty = {
       as_of: "2026-12-22T02:42:51.123Z",
       cursor: "0",
       decisions: [],
@@ -162,28 +168,28 @@ const states = {
     };
     const { page, close } = await open(
       "/console/?show=all",
-      answering(DECISIONS, (route) => route.fulfill({ json: nothing })),
+      intercepting(DECISIONS, (route) => route.fulfill({ json: empty })),
     );
-    await heading(page, "Nobody has asked for a decision since this node started.");
+    await heading(page, "No decisions since this node started");
     await checkAccessibility(page);
-    await picture(page, "live-empty");
+    await saveScreenshot(page, "live-empty");
     await close();
   },
 
-  async "decisions that are kept are listed though none was counted since a deployment"() {
+  async "stored decisions are listed after the counters reset"() {
     const uncounted = async (route) => {
       const totals = await (await route.fetch()).json();
       await route.fulfill({ json: { ...totals, decisions_total: 0 } });
     };
-    const { page, close } = await open("/console/", answering(/decisions\/summary/, uncounted));
-    await heading(page, "Nobody has asked for a decision since the last start or deployment.");
+    const { page, close } = await open("/console/", intercepting(/decisions\/summary/, uncounted));
+    await heading(page, "No decisions since the last restart or deployment");
     await page.locator("[data-row]").first().waitFor();
     await page.unrouteAll({ behavior: "ignoreErrors" });
     await close();
   },
 
-  async "what lost, what was suppressed and who else has the id is said beside the decision"() {
-    const remark = "amount says REJECT, but regular has precedence.";
+  async "the decision page shows overridden rules, ignored rules and shared IDs"() {
+    const remark = "amount has action REJECT, but regular takes precedence.";
     const { page, close } = await open("/console/");
     await page.route("**/api/v1/decisions/tx1007", async (route) => {
       const decision = await (await route.fetch()).json();
@@ -193,11 +199,11 @@ const states = {
       await route.fulfill({ body: json.replace('"KEY"', "9007199254740993") });
     });
     await page.goto(`${server.base}/console/why/tx1007`);
-    await heading(page, "Refused: Sanctioned.");
+    await heading(page, "Declined: Sanctioned.");
     await page.getByText(remark).waitFor();
-    await page.getByText("Suppressed or demoted, and so not counted: emulator.").waitFor();
-    await page.getByText("without a score").waitFor();
-    const links = page.getByRole("region", { name: "2 decisions have this id" }).getByRole("link");
+    await page.getByText("Ignored (suppressed or demoted): emulator.").waitFor();
+    await page.getByText("no score").waitFor();
+    const links = page.getByRole("region", { name: "2 decisions share this ID" }).getByRole("link");
     assert.deepEqual(await links.evaluateAll((all) => all.map((link) => link.getAttribute("href"))), [
       "/console/why/tx1007?number=1",
       "/console/about/user/9007199254740993",
@@ -207,24 +213,24 @@ const states = {
     await close();
   },
 
-  async "what is not there is said, with where to look"() {
+  async "unknown IDs are reported and rule names redirect"() {
     const { page, close } = await open("/console/why/tx0");
-    await heading(page, "No decision is known by tx0.");
+    await heading(page, "Decision tx0 not found");
     await page.goto(`${server.base}/console/find?for=nobody`);
-    await heading(page, "Nothing is known by nobody.");
+    await heading(page, "No results for nobody");
     await page.goto(`${server.base}/console/find?for=emulator`);
     await page.waitForURL(/show=all&rule=emulator/);
     await close(["404"]);
   },
 
-  async "totals make rates, and rules have windows"() {
+  async "rates and rule windows are computed correctly"() {
     const { page, close } = await open("/console/");
     const found = await page.evaluate(async () => {
-      const { Readings } = await import("/console/readings.js");
+      const { Samples } = await import("/console/samples.js");
       const { windowStart } = await import("/console/windows.js");
-      const readings = new Readings();
+      const samples = new Samples();
       const add = (seconds, ruleset, decisions, hits) =>
-        readings.add({
+        samples.add({
           as_of: new Date(seconds * 1000).toISOString(),
           decisions_total: decisions,
           policies: [
@@ -239,8 +245,8 @@ const states = {
         });
       add(100, "old", 10_000, 100);
       add(110, "old", 11_000, 140);
-      const { decisions, refused } = readings.rate();
-      const [rule] = readings.rules();
+      const { decisions, declined } = samples.rate();
+      const [rule] = samples.rules();
       add(120, "new", 50, 0);
       const at = Date.parse("2026-12-22T02:42:50Z");
       const start = (expression) => {
@@ -249,10 +255,10 @@ const states = {
       };
       return {
         decisions,
-        refused,
+        declined,
         rule,
-        deployed: readings.deployments(),
-        newRate: readings.rates().at(-1).decisions,
+        deployed: samples.deployments(),
+        newRate: samples.rates().at(-1).decisions,
         starts: [
           'user.payments.within("90m").size() > 5',
           'user.payments.this("hour").size() > 5 && user.payments.this("day").size() > 9',
@@ -263,8 +269,8 @@ const states = {
     });
     assert.deepEqual(found, {
       decisions: 100,
-      refused: 4,
-      rule: { policy: "p", name: "r", hits: 40, usual: 10, deviation: "more" },
+      declined: 4,
+      rule: { policy: "p", name: "r", hits: 40, baseline: 10, deviation: "more" },
       deployed: [{ at: 120_000, policy: "p", ruleset: "new" }],
       newRate: 5,
       starts: ["2026-12-22T01:12:50.000Z", "2026-12-22T00:00:00.000Z", null, null],
@@ -272,30 +278,30 @@ const states = {
     await close();
   },
 
-  async "an hour open costs little memory"() {
-    // An hour of the server's passes in so many answers, and the page does not wait between them.
-    const hurry = () => {
+  async "memory stays bounded over an hour"() {
+    // Speed up the page's timers, so that `POLLS_PER_HOUR` polls quickly cover an hour of server time.
+    const speedUpTimers = () => {
       const { setTimeout } = globalThis;
       globalThis.setTimeout = (work, ms) => setTimeout(work, ms / 1000);
     };
-    const { page, close } = await open("/console/", { prepare: (page) => page.addInitScript(hurry) });
+    const { page, close } = await open("/console/", { prepare: (page) => page.addInitScript(speedUpTimers) });
     const session = await page.context().newCDPSession(page);
-    const heapAfter = async (answers) => {
-      for (let answer = 0; answer < answers; answer += 1) {
+    const heapAfter = async (responses) => {
+      for (let response = 0; response < responses; response += 1) {
         await page.waitForResponse(/summary/);
-        now += (HOUR_S * 1000) / (2 * answers);
+        now += (HOUR_S * 1000) / (2 * responses);
       }
-      // What the first collection finds unused may hold something that only the second one frees.
+      // Some objects are only freed by a second collection.
       await session.send("HeapProfiler.collectGarbage");
       await session.send("HeapProfiler.collectGarbage");
       return (await session.send("Runtime.getHeapUsage")).usedSize;
     };
-    const [first, second] = [await heapAfter(HOUR_ANSWERS / 2), await heapAfter(HOUR_ANSWERS / 2)];
-    const perAnswer = Math.max(second - first, 0) / (HOUR_ANSWERS / 2);
-    await picture(page, "live-hour");
+    const [first, second] = [await heapAfter(POLLS_PER_HOUR / 2), await heapAfter(POLLS_PER_HOUR / 2)];
+    const perPoll = Math.max(second - first, 0) / (POLLS_PER_HOUR / 2);
+    await saveScreenshot(page, "live-hour");
     assert(
-      second + perAnswer * HOUR_S < HEAP_BYTES_MAX,
-      `${second} bytes, and ${perAnswer} more with each answer`,
+      second + perPoll * HOUR_S < HEAP_BYTES_MAX,
+      `heap is ${second} bytes and grows by ${perPoll} per poll`,
     );
     await close();
   },

@@ -1,14 +1,14 @@
-// Streams and exports, SQL and the cluster page, with a real server. A cluster in trouble is that server's own
-// status with nodes put into it. support.js says how to run it.
+// Tests the streams, SQL and cluster pages against a real server. Cluster failures are simulated by adding
+// nodes to that server's status response. See support.js for usage.
 "use strict";
 
 const assert = require("node:assert/strict");
 const fs = require("node:fs");
 const support = require("./support");
 
-const { checkAccessibility, checkLooks, checkStates, checkTree, heading, open, press, write } = support;
+const { checkAccessibility, checkAppearance, checkStates, checkTree, heading, open, press, write } = support;
 
-/** Nobody listens there. */
+/** An export to an unreachable broker. */
 const EXPORT = '[[export]]\nname = "alerts"\nbrokers = "127.0.0.1:1"\nstreams = ["CARD_ALERT_EXPORT"]';
 const RECHARGES = 30;
 
@@ -31,31 +31,34 @@ const member = (member, role, more) => ({
   ...more,
 });
 
-async function ask(page, statement) {
+async function runSql(page, statement) {
   await write(page, page.getByRole("textbox", { name: "Statement" }), statement);
   await page.keyboard.press("Control+Enter");
 }
 
 const checks = {
-  async "streams are read by keyboard, and an export that waits says why"() {
+  async "streams can be browsed by keyboard and a blocked export is reported"() {
     const { page, close } = await open(`${node.base}/console/streams`);
-    await heading(page, /^Export alerts of CARD_ALERT_EXPORT waits for its target, 30 rows behind/);
-    await checkLooks(page, "streams");
+    await heading(
+      page,
+      /^Export alerts of CARD_ALERT_EXPORT is waiting for its destination \(30 rows behind\)/,
+    );
+    await checkAppearance(page, "streams");
     await page.keyboard.press("j");
     await page.keyboard.press("Enter");
-    await heading(page, "CARD_ALERT_EXPORT has had 30 rows, and keeps 30.");
-    await checkLooks(page, "stream");
+    await heading(page, "CARD_ALERT_EXPORT: 30 rows written, 30 retained");
+    await checkAppearance(page, "stream");
     const { partitions } = (await node.get("/api/v1/streams")).streams[0];
-    const { partition } = partitions.find((one) => one.next_offset > 0);
+    const { partition } = partitions.find((item) => item.next_offset > 0);
     await press(page, page.getByRole("link", { name: `Partition ${partition}` }));
     await press(page, page.getByRole("link", { name: "Older rows" }));
     await page.getByRole("cell", { name: `${partition}:0`, exact: true }).waitFor();
     await page.goto(`${node.base}/console/streams/trips`);
-    await page.getByText("No row is here.").waitFor();
+    await page.getByText("No rows.").waitFor();
     await close();
   },
 
-  async "SQL is completed, run, saved and asked again, and a link runs nothing"() {
+  async "the SQL editor completes, runs, downloads and recalls statements but never runs a link"() {
     const { page, close } = await open(`${node.base}/console/sql?query=DELETE+FROM+cards`);
     const editor = page.getByRole("textbox", { name: "Statement" });
     await write(page, editor, "SELECT card_id, name, expires, bal");
@@ -63,12 +66,12 @@ const checks = {
     await page.keyboard.insertText(" FROM card");
     await page.getByRole("button", { name: "card_events" }).first().waitFor();
     const names = await page.locator(".names button").allTextContents();
-    for (let place = 0; place < names.indexOf("cards"); place += 1) await page.keyboard.press("ArrowDown");
+    for (let index = 0; index < names.indexOf("cards"); index += 1) await page.keyboard.press("ArrowDown");
     await page.keyboard.press("Tab");
     assert.equal(await editor.inputValue(), "SELECT card_id, name, expires, balance FROM cards");
     await page.keyboard.press("Control+Enter");
-    await heading(page, /^1 row, in/);
-    await checkLooks(page, "sql");
+    await heading(page, /^1 row in/);
+    await checkAppearance(page, "sql");
     const [file] = await Promise.all([
       page.waitForEvent("download"),
       press(page, page.getByRole("button", { name: "Download CSV" })),
@@ -81,16 +84,16 @@ const checks = {
     ]);
     assert.match(fs.readFileSync(await parquet.path(), "latin1"), /^PAR1.*=1, "Ann".*BALANCE.*PAR1$/s);
 
-    await ask(page, "SELECT nothing FROM cards");
+    await runSql(page, "SELECT nothing FROM cards");
     await page
       .getByRole("alert")
       .getByText(/nothing/i)
       .waitFor();
-    await ask(page, "CREATE TABLE big (n BIGINT)");
+    await runSql(page, "CREATE TABLE big (n BIGINT)");
     await page.getByRole("button", { name: "big", exact: true }).waitFor();
-    await ask(page, "INSERT INTO big VALUES (9007199254740993)");
+    await runSql(page, "INSERT INTO big VALUES (9007199254740993)");
     await heading(page, /^1 row changed/);
-    await ask(page, "SELECT * FROM big");
+    await runSql(page, "SELECT * FROM big");
     await page.getByRole("cell", { name: "9007199254740993" }).waitFor();
     await press(page, page.getByRole("button", { name: "SELECT nothing FROM cards" }));
     assert.equal(await editor.inputValue(), "SELECT nothing FROM cards");
@@ -98,24 +101,24 @@ const checks = {
     const rows = `[${"[7],".repeat(999_999)}[7]]`;
     const body = `{"status":"ok","results":[{"columns":[{"name":"N","type":"BIGINT"}],"rows":${rows}}]}`;
     await page.route(/v1\/sql/, (route) => route.fulfill({ body }));
-    await ask(page, "SELECT * FROM big");
-    await page.getByText("The first 500 of 1,000,000 rows are shown").waitFor();
+    await runSql(page, "SELECT * FROM big");
+    await page.getByText("Showing 500 of 1,000,000 rows").waitFor();
     await close(["422"]);
   },
 
   async "a snapshot is taken by keyboard, and its command is shown"() {
     const { page, close } = await open(`${node.base}/console/cluster`);
     await heading(page, /^Export alerts/);
-    await press(page, page.getByRole("button", { name: "Take a snapshot" }));
+    await press(page, page.getByRole("button", { name: "Take snapshot" }));
     await page.getByRole("dialog").getByText(`curl -X POST ${node.base}/api/v1/admin/snapshot`).waitFor();
     await checkAccessibility(page);
     await page.keyboard.press("Enter");
-    await page.getByText(/A snapshot of .* was written/).waitFor();
-    await checkLooks(page, "cluster-alone");
+    await page.getByText(/Wrote snapshot \(.*\)/).waitFor();
+    await checkAppearance(page, "cluster-alone");
     await close();
   },
 
-  async "a cluster in trouble says what to do"() {
+  async "an unhealthy cluster shows issues and remedies"() {
     const status = { ...(await node.get("/api/v1/status")), exports: [] };
     const nodes = [member(1, "leader"), member(2, "follower"), member(3, "follower")];
     status.cluster = { id: "c1", term: 2, nodes, leader_changes: [] };
@@ -124,19 +127,19 @@ const checks = {
     Object.assign(status.machine, { disk_free_bytes: 412e9, memory_bytes: 64e9 });
     const { page, close } = await open(
       `${node.base}/console/cluster`,
-      support.answering(/v1\/status/, (route) => route.fulfill({ json: status })),
+      support.intercepting(/v1\/status/, (route) => route.fulfill({ json: status })),
     );
-    await heading(page, "Nothing is wrong. n1 leads 3 nodes.");
+    await heading(page, "Healthy: 3 nodes, leader n1");
     nodes[1] = member(2, "follower", { is_alive: false, is_caught_up: false });
     nodes[2] = member(3, "follower", { impediment: "clock", clock_offset_ms: 4100 });
-    await heading(page, "n2 does not answer. The next failure stops all calls. There is 1 more to look at.");
-    await checkLooks(page, "cluster");
+    await heading(page, "n2 is unreachable. One more failure will cause an outage. (+1 more issue)");
+    await checkAppearance(page, "cluster");
     await checkTree(page, "cluster", (tree) =>
-      tree.slice(tree.indexOf('  - region "What is wrong"'), tree.indexOf('  - list "This node"')).trimEnd(),
+      tree.slice(tree.indexOf('  - region "Issues"'), tree.indexOf('  - list "This node"')).trimEnd(),
     );
 
     await page.route(/cluster\/remove/, (route) =>
-      route.fulfill(support.refusal(409, "refused", `not ${route.request().postDataJSON().node}`)),
+      route.fulfill(support.errorResponse(409, "refused", `not ${route.request().postDataJSON().node}`)),
     );
     await press(page, page.getByRole("button", { name: "Remove: n2" }));
     await page.getByRole("dialog").getByText("tollgate cluster remove n2").waitFor();
@@ -144,13 +147,13 @@ const checks = {
     await page.getByRole("alert").getByText("not n2.").waitFor();
     await page.keyboard.press("Escape");
     nodes[2].is_alive = false;
-    await heading(page, /^No node leads, so no call is answered/);
+    await heading(page, /^The cluster has no leader and cannot serve calls/);
     status.backup = { last_success_us: 0, error: "the bucket is gone", pruning_error: null };
-    await page.getByText(/^Nothing was backed up\. .* the bucket is gone\.$/).waitFor();
+    await page.getByText(/^No successful backup\. .* the bucket is gone\.$/).waitFor();
     await close(["409"]);
   },
 
-  async "these pages say when there is no answer"() {
+  async "pages show loading and error states"() {
     await checkStates(node.base, {
       "/console/streams": /v1\/streams/,
       "/console/sql": /api\/1\.0/,

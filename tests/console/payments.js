@@ -1,15 +1,15 @@
-// Payments that were decided by the rules of a pack, as many as anybody asks for: the number of a payment
-// gives all that there is to know of it, so that nothing is stored and each run shows the same.
+// Generates payment decisions for the mock server. Each payment is derived from its sequence number, so
+// nothing is stored and every run sees the same data.
 
 const PER_SECOND = 120;
 const USERS = 99_991;
 const SPREAD = 31;
 const HISTORY = 12;
 
-/** Among so many are those of a filter looked for. */
+/** Maximum number of payments scanned for a filter. */
 const SCAN_MAX = 5000;
 
-/** When the server started, in ms since 1970, and how many payments it had decided before. */
+/** The server's start time (Unix ms), and the number of decisions made before it. */
 const START_MS = Date.parse("2026-12-22T02:42:50Z");
 const BEFORE = 5_000_000;
 
@@ -29,14 +29,14 @@ const is = (name, test, text) => ({
   holds: (values) => values[name] != null && test(values[name]),
 });
 
-/** `usual` and `now` are the shares of payments that hit: of all before, and since the start. */
+/** Mock rules. `baseline` is the hit rate before the server started, and `now` is the hit rate since. */
 const RULES = [
   {
     name: "amount",
     points: 30,
     reason: "Very large amount",
     advise: "Manual review",
-    usual: 0.021,
+    baseline: 0.021,
     now: 0.02,
     parts: [is("amount", (v) => Number(v) > 50_000, "amount > 50000")],
   },
@@ -45,7 +45,7 @@ const RULES = [
     points: 20,
     reason: "Many payments today",
     advise: "Limit the day's payments",
-    usual: 0,
+    baseline: 0,
     now: 0,
     parts: [is(TODAY, (v) => v >= 10, `${TODAY} >= 10`)],
   },
@@ -54,7 +54,7 @@ const RULES = [
     points: 15,
     reason: "Many payments this hour",
     advise: "Delay the payment",
-    usual: 0.004,
+    baseline: 0.004,
     now: 0.004,
     parts: [is(THIS_HOUR, (v) => v >= 5, `${THIS_HOUR} >= 5`)],
   },
@@ -63,7 +63,7 @@ const RULES = [
     points: 100,
     reason: "User or merchant is on the blacklist",
     advise: "Reject the payment",
-    usual: 0.005,
+    baseline: 0.005,
     now: 0.005,
     when: "user_id in lists.blocked_users || merchant_id in lists.blocked_merchants",
     parts: [
@@ -76,7 +76,7 @@ const RULES = [
     points: 10,
     reason: "No device id",
     advise: "Require device authentication",
-    usual: 0.03,
+    baseline: 0.03,
     now: 0.031,
     when: "!given(device_id)",
     parts: [
@@ -88,7 +88,7 @@ const RULES = [
     points: 20,
     reason: "The device is an emulator",
     advise: "Reject the payment",
-    usual: 0.02,
+    baseline: 0.02,
     now: 0.021,
     parts: [is("emulator", (v) => v === 1, "emulator == 1")],
   },
@@ -97,7 +97,7 @@ const RULES = [
     points: 15,
     reason: "The device is rooted",
     advise: "Stronger verification",
-    usual: 0.021,
+    baseline: 0.021,
     now: 0.02,
     parts: [is("rooted", (v) => v === 1, "rooted == 1")],
   },
@@ -106,7 +106,7 @@ const RULES = [
     points: 25,
     reason: "High-risk country",
     advise: "Manual review",
-    usual: 0.007,
+    baseline: 0.007,
     now: 0.022,
     when: "located == 1 && country in lists.risky_countries",
     parts: [
@@ -123,14 +123,14 @@ const LEVELS = [
   [0, "MINIMAL", "APPROVE", "accept"],
 ];
 
-/** How many were decided until a moment: the rate goes up and down by a third within some minutes. */
+/** Returns the number of decisions made by time `ms`. The rate oscillates by a third every few minutes. */
 function total(ms) {
   const seconds = (ms - START_MS) / 1000;
   return BEFORE + Math.floor(PER_SECOND * (seconds + 10 * Math.sin(seconds / 30)));
 }
 
-/** The moment in which a number was reached. */
-function momentOf(number) {
+/** Returns the time (Unix ms) of the decision with this sequence number. */
+function timestampOf(number) {
   let [low, high] = [START_MS - 86_400_000, START_MS + 86_400_000];
   while (high - low > 1) {
     const middle = Math.floor((low + high) / 2);
@@ -140,44 +140,44 @@ function momentOf(number) {
   return high;
 }
 
-/** A number that has nothing to do with the next one's. */
-function chance(number, below) {
+/** Hashes `number` to a pseudorandom integer less than `below`. */
+function hash(number, below) {
   let mixed = Math.imul(number ^ (number >>> 15), 0x2c1b3c6d);
   mixed = Math.imul(mixed ^ (mixed >>> 12), 0x297a2d39);
   return ((mixed ^ (mixed >>> 15)) >>> 0) % below;
 }
 
-/** Such a payment is accepted. Most are, and to judge them all takes longer than the page's own work. */
-const isOrdinary = (number) => chance(number, 1000) >= 45 && chance(number, 1000) < 995;
+/** Returns whether a payment is certain to be accepted, which lets scans skip the cost of evaluating it. */
+const isOrdinary = (number) => hash(number, 1000) >= 45 && hash(number, 1000) < 995;
 
 function valuesOf(number) {
-  const kind = chance(number, 1000);
+  const kind = hash(number, 1000);
   const isRisky = kind < 20;
   const isWorst = kind < 12;
   const isOdd = kind >= 20 && kind < 45;
   return {
     user_id: `u${(number * SPREAD) % USERS}`,
-    merchant_id: kind >= 995 ? "m13" : `m${14 + chance(number + 1, 80)}`,
-    payment_method: chance(number + 2, 3) > 0 ? "card" : "transfer",
-    amount: isRisky ? 50_500 + chance(number, 40_000) : 5 + chance(number, 90_000) / 100,
+    merchant_id: kind >= 995 ? "m13" : `m${14 + hash(number + 1, 80)}`,
+    payment_method: hash(number + 2, 3) > 0 ? "card" : "transfer",
+    amount: isRisky ? 50_500 + hash(number, 40_000) : 5 + hash(number, 90_000) / 100,
     device_id: kind > 970 && kind < 995 ? null : `d-${number % 9973}`,
     emulator: isRisky || isOdd ? 1 : 0,
     rooted: isOdd || isWorst ? 1 : 0,
     located: 1,
-    country: isRisky || kind === 44 ? "XX" : ["DE", "FR", "NL", "PL"][chance(number, 4)],
+    country: isRisky || kind === 44 ? "XX" : ["DE", "FR", "NL", "PL"][hash(number, 4)],
   };
 }
 
 const idOf = (number) => number.toString(16).padStart(32, "0");
 
-function judge(payment) {
+function evaluate(payment) {
   const { values, counts } = payment;
-  const known = { ...values, ...counts };
+  const inputs = { ...values, ...counts };
   const rules = RULES.map((rule) => {
     const parts = rule.parts.map(({ text, names, holds }) => ({
       text,
-      holds: holds(known),
-      seen: names.map((name) => [name, String(known[name] ?? "?")]),
+      holds: holds(inputs),
+      seen: names.map((name) => [name, String(inputs[name] ?? "?")]),
     }));
     const when = rule.when ?? parts[0].text;
     const test = when.includes("||") ? "some" : "every";
@@ -213,17 +213,17 @@ const counts = (today, thisHour) => ({ [TODAY]: today, [THIS_HOUR]: thisHour });
 
 function numbered(number) {
   const values = valuesOf(number);
-  return judge({
+  return evaluate({
     id: idOf(number),
     event: `tx${number}`,
-    at: momentOf(number),
+    at: timestampOf(number),
     values,
     counts: counts(8, 3),
   });
 }
 
-/** Two payments that people ask for by their names, and what was paid before them. */
-function stories() {
+/** Returns the fixtures tx1001 and tx1007, which tests look up by ID, and the payments before them. */
+function fixtures() {
   const values = (user, amount, more) => ({
     user_id: user,
     merchant_id: "m1",
@@ -266,13 +266,13 @@ function stories() {
       counts: counts(5, 5),
     },
   ];
-  return all.map((payment, index) => judge({ id: `abcdef${idOf(index).slice(6)}`, ...payment }));
+  return all.map((payment, index) => evaluate({ id: `abcdef${idOf(index).slice(6)}`, ...payment }));
 }
 
-const STORIES = stories();
-const shownOf = ({ detail, ...row }) => row;
+const FIXTURES = fixtures();
+const withoutDetail = ({ detail, ...row }) => row;
 
-/** The numbers down from the last one that may pass a filter: a user's own, or the newest of all. */
+/** Returns the sequence numbers to scan, newest first: one user's payments, or the most recent overall. */
 function candidates(last, after, about) {
   const down = (from, step, length) => Array.from({ length }, (_, index) => from - index * step);
   const isUser = /^u\d+$/.test(about ?? "");
@@ -281,27 +281,27 @@ function candidates(last, after, about) {
   return numbers.filter((number) => number > Number(after ?? 0));
 }
 
-/** The newest decisions at a moment, those of a filter and after a cursor only. */
+/** Returns the newest decisions at time `ms` that match the filter and follow the cursor. */
 function newest(ms, { limit = 50, after, action, outcome, policy, rule, about }) {
   const last = total(ms);
-  const passes = (row) =>
+  const matches = (row) =>
     (!action || row.action === action) &&
     (!outcome || outcome.split(",").includes(row.outcome)) &&
     (!policy || row.policy === policy) &&
     (!rule || row.rules.includes(rule)) &&
     (!about || Object.values(row.about).includes(about));
-  const rows = after ? [] : STORIES.filter(passes);
+  const rows = after ? [] : FIXTURES.filter(matches);
   for (const number of candidates(last, after, about)) {
-    if (rows.length >= Number(limit) + STORIES.length) break;
+    if (rows.length >= Number(limit) + FIXTURES.length) break;
     if (outcome && !outcome.includes("accept") && isOrdinary(number)) continue;
     const row = numbered(number);
-    if (passes(row)) rows.push(row);
+    if (matches(row)) rows.push(row);
   }
   rows.sort((a, b) => (a.at < b.at ? 1 : -1));
   return {
     as_of: new Date(ms).toISOString(),
     cursor: String(last),
-    decisions: rows.slice(0, Number(limit)).map(shownOf),
+    decisions: rows.slice(0, Number(limit)).map(withoutDetail),
   };
 }
 
@@ -309,9 +309,9 @@ function summary(ms) {
   const decided = total(ms);
   const since = decided - BEFORE;
   const share = (part) => Math.floor(decided * part);
-  const rules = RULES.map(({ name, usual, now }) => ({
+  const rules = RULES.map(({ name, baseline, now }) => ({
     name,
-    hits_total: Math.floor(BEFORE * usual + since * now),
+    hits_total: Math.floor(BEFORE * baseline + since * now),
   }));
   const outcomes = {
     accept: decided - share(0.065),
@@ -327,33 +327,33 @@ function summary(ms) {
   };
 }
 
-/** A decision with all that explains it, by its id or by that of its payment; null if there is none. */
+/** Returns a decision with its explanation, by decision or payment ID, or null if there is none. */
 function explained(id) {
-  const story = STORIES.find((row) => row.id === id || row.event === id);
+  const fixture = FIXTURES.find((row) => row.id === id || row.event === id);
   const number = /^tx\d{6,}$/.test(id)
     ? Number(id.slice(2))
     : /^0{8}[0-9a-f]{24}$/.test(id)
       ? parseInt(id, 16)
       : null;
-  if (!story && number === null) return null;
-  const row = story ?? numbered(number);
-  const earlier = story
-    ? STORIES.filter((other) => other.about.user === row.about.user).sort((a, b) => (a.at < b.at ? 1 : -1))
+  if (!fixture && number === null) return null;
+  const row = fixture ?? numbered(number);
+  const earlier = fixture
+    ? FIXTURES.filter((other) => other.about.user === row.about.user).sort((a, b) => (a.at < b.at ? 1 : -1))
     : Array.from({ length: HISTORY }, (_, index) => numbered(number - index * USERS));
   const history = earlier.map(({ at, id, event, action, score, detail }) => {
-    const told = {
+    const fields = {
       created_at: at,
       transaction_id: event,
       request_id: id,
       risk_score: score,
       decision: action,
     };
-    return { at, id, action, score, level: null, values: { ...detail.values, ...told } };
+    return { at, id, action, score, level: null, values: { ...detail.values, ...fields } };
   });
-  const sentence = `${row.action}, score ${row.score}: ${row.reasons.join("; ") || "no rule hit"}.`;
+  const sentence = `${row.action}, score ${row.score}: ${row.reasons.join("; ") || "no rule matched"}.`;
   const { rules, values } = row.detail;
-  const told = { transaction_id: row.event, created_at: row.at };
-  return { ...shownOf(row), sentence, rules, values: { ...values, ...told }, history };
+  const fields = { transaction_id: row.event, created_at: row.at };
+  return { ...withoutDetail(row), sentence, rules, values: { ...values, ...fields }, history };
 }
 
 module.exports = { START_MS, explained, newest, summary };

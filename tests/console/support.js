@@ -1,10 +1,13 @@
-// What the scripts beside this one share: a real Chromium, a real server, and the checks of every page.
+// The browser test harness: starts Chromium and Tollgate, and provides shared assertions. Usage:
 //
-//   NODE_PATH=target/test-tools/console/node_modules node tests/console/SCRIPT PICTURES TOLLGATE
+//   NODE_PATH=target/test-tools/console/node_modules node tests/console/SCRIPT SCREENSHOTS TOLLGATE
 //
-// PICTURES is a directory for screenshots, TOLLGATE the server's program. ONLY=words runs the checks with
-// those in their name; UPDATE_EXPECT=1 writes the expected trees anew; FROM_DISK=1 takes the pages from
-// crates/api-http/console and not from the program, so that a change needs no build.
+// SCREENSHOTS is the output directory for screenshots, and TOLLGATE is the server binary. Environment:
+//
+//   ONLY=text        Runs only the tests whose names contain the text.
+//   UPDATE_EXPECT=1  Rewrites the `.tree` snapshots.
+//   FROM_DISK=1      Serves the pages from crates/api-http/console, so that edits need no rebuild.
+//   PATIENCE_MS=n    Sets the timeout for each wait.
 "use strict";
 
 const assert = require("node:assert/strict");
@@ -20,12 +23,12 @@ const axe = require("axe-core");
 const { chromium } = require("playwright-core");
 const { file } = require("./server");
 
-const [pictures, program] = process.argv.slice(2).map((given) => path.resolve(given));
+const [screenshotDirectory, program] = process.argv.slice(2).map((provided) => path.resolve(provided));
 
-/** The machine may have much else to do. */
-const PATIENCE_MS = Number(process.env.PATIENCE_MS ?? 180_000);
+/** The default is generous because the machine may be heavily loaded. */
+const TIMEOUT_MS = Number(process.env.PATIENCE_MS ?? 180_000);
 
-/** Chromium asks its maker for this and that unless it is told not to. */
+/** Flags that disable Chromium's background network traffic. */
 const QUIET = [
   "--disable-quic",
   "--disable-background-networking",
@@ -38,11 +41,11 @@ const PHONE = { width: 390, height: 800 };
 const VIEW = { viewport: WIDE, timezoneId: "Europe/Berlin", locale: "en-GB" };
 
 let browser;
-const endings = [];
+const cleanups = [];
 const serverLogs = [];
 
-/** What is to be done when all checks have run. */
-const atEnd = (ending) => endings.push(ending);
+/** Registers a cleanup function to run after all tests. */
+const atEnd = (cleanup) => cleanups.push(cleanup);
 
 function fromDisk(route) {
   const found = file(new URL(route.request().url()).pathname.slice("/console/".length));
@@ -57,30 +60,32 @@ function extendRequestTimeouts(ms) {
 }
 
 /**
- * A new window. `close` fails if anything was written to its console but what has one of the `expected` texts
- * in it. `now` stops the page's clock at that moment; `prepare(page)` comes before the page is loaded.
+ * Opens a page in a new browser context. `now` freezes the page's clock, and `prepare(page)` runs before it
+ * loads. The returned `close(expected)` fails on any page error, console message or cross-origin request that
+ * does not contain one of the `expected` strings.
  */
 async function open(address, { now, prepare, ...options } = {}) {
   const context = await browser.newContext({ ...VIEW, ...options });
-  context.setDefaultTimeout(PATIENCE_MS);
-  await context.addInitScript(extendRequestTimeouts, PATIENCE_MS);
+  context.setDefaultTimeout(TIMEOUT_MS);
+  await context.addInitScript(extendRequestTimeouts, TIMEOUT_MS);
   if (process.env.FROM_DISK) await context.route((url) => url.pathname.startsWith("/console/"), fromDisk);
   const page = await context.newPage();
-  const complaints = [];
+  const errors = [];
   const { origin } = new URL(address);
-  page.on("pageerror", (error) => complaints.push(error.stack));
-  page.on("console", (message) => complaints.push(`${message.text()} (${message.location().url})`));
+  page.on("pageerror", (error) => errors.push(error.stack));
+  page.on("console", (message) => errors.push(`${message.text()} (${message.location().url})`));
   page.on(
     "request",
-    (asked) => new URL(asked.url()).origin === origin || complaints.push(`asked for ${asked.url()}`),
+    (request) =>
+      new URL(request.url()).origin === origin || errors.push(`cross-origin request to ${request.url()}`),
   );
-  context.complaints = complaints;
+  context.errors = errors;
   if (now) await page.clock.setFixedTime(now);
-  // The clock brings timers of its own, so what changes timers comes after it.
+  // The fake clock replaces the timer functions, so install it before `prepare` can wrap them.
   await prepare?.(page);
   await page.goto(address);
   const close = async (expected = []) => {
-    const unexpected = complaints.filter((text) => !expected.some((part) => text.includes(part)));
+    const unexpected = errors.filter((text) => !expected.some((part) => text.includes(part)));
     assert.deepEqual(unexpected, [], address);
     await context.close();
   };
@@ -90,24 +95,24 @@ async function open(address, { now, prepare, ...options } = {}) {
 const heading = (page, name) => page.getByRole("heading", { level: 1, name }).waitFor();
 const heading2 = (page, name) => page.getByRole("heading", { level: 2, name }).waitFor();
 
-/** Presses Tab until the keyboard is at the element, which shows that it can be reached so. */
+/** Presses Tab until the element has focus, which proves that it is reachable by keyboard. */
 async function tabTo(page, locator) {
   let element = await locator.elementHandle();
-  const place = () =>
-    element.evaluate((wanted) => {
-      if (!wanted.isConnected) return "replaced";
-      if (wanted === document.activeElement) return "here";
+  const nextKey = () =>
+    element.evaluate((target) => {
+      if (!target.isConnected) return "replaced";
+      if (target === document.activeElement) return "here";
       const isBefore =
-        wanted.compareDocumentPosition(document.activeElement) & Node.DOCUMENT_POSITION_FOLLOWING;
+        target.compareDocumentPosition(document.activeElement) & Node.DOCUMENT_POSITION_FOLLOWING;
       return isBefore ? "Shift+Tab" : "Tab";
     });
   for (let presses = 0; presses < 200; presses += 1) {
-    const key = await place();
+    const key = await nextKey();
     if (key === "here") return;
     if (key === "replaced") element = await locator.elementHandle();
     else await page.keyboard.press(key);
   }
-  assert.fail(`the keyboard does not reach ${locator}`);
+  assert.fail(`${locator} is not reachable by keyboard`);
 }
 
 /** Follows a link or presses a button, by keyboard. */
@@ -116,14 +121,14 @@ async function press(page, locator) {
   await page.keyboard.press("Enter");
 }
 
-/** Writes into a field in place of what it has, by keyboard. */
+/** Replaces the contents of a field by keyboard. */
 async function write(page, locator, text) {
   await tabTo(page, locator);
   await page.keyboard.press("Control+a");
   await page.keyboard.insertText(text);
 }
 
-/** Selects the option that starts with `prefix`. Uses arrow keys, because type-ahead resets after a second. */
+/** Selects the option that starts with `prefix`. Uses arrow keys, because type-ahead can time out. */
 async function choose(page, locator, prefix) {
   await tabTo(page, locator);
   const labels = await locator.locator("option").allTextContents();
@@ -140,18 +145,18 @@ async function checkAccessibility(page) {
   assert.deepEqual(found, [], page.url());
 }
 
-const picture = (page, name, fullPage = false) =>
-  page.screenshot({ path: path.join(pictures, `${name}.png`), fullPage });
+const saveScreenshot = (page, name, fullPage = false) =>
+  page.screenshot({ path: path.join(screenshotDirectory, `${name}.png`), fullPage });
 
-/** The page as it is now, in light and dark and on a phone: no finding of axe, and a screenshot of each. */
-async function checkLooks(page, name) {
+/** Checks accessibility in light and dark mode and the width on a phone, taking a screenshot of each. */
+async function checkAppearance(page, name) {
   for (const colorScheme of ["dark", "light"]) {
     await page.emulateMedia({ colorScheme });
     await checkAccessibility(page);
-    await picture(page, `${name}-${colorScheme}`, true);
+    await saveScreenshot(page, `${name}-${colorScheme}`, true);
   }
   await page.setViewportSize(PHONE);
-  await picture(page, `${name}-phone`);
+  await saveScreenshot(page, `${name}-phone`);
   assert.equal(
     await page.evaluate(() => document.documentElement.scrollWidth),
     PHONE.width,
@@ -160,39 +165,39 @@ async function checkLooks(page, name) {
   await page.setViewportSize(WIDE);
 }
 
-/** Compares what assistive technology is told of a page with a file beside this one; `steady` takes out what varies. */
-async function checkTree(page, name, steady = (tree) => tree) {
+/** Compares the page's accessibility tree with `NAME.tree`. `normalize` removes values that vary. */
+async function checkTree(page, name, normalize = (tree) => tree) {
   const expected = path.join(__dirname, `${name}.tree`);
-  const tree = `${steady(await page.locator("main").ariaSnapshot())}\n`;
+  const tree = `${normalize(await page.locator("main").ariaSnapshot())}\n`;
   if (process.env.UPDATE_EXPECT) fs.writeFileSync(expected, tree);
   assert.equal(tree, fs.readFileSync(expected, "utf8"), `${name}.tree`);
 }
 
-/** Options of `open`: answers of the server as a state of it would give them, whatever server it is. */
-const answering = (pattern, answer) => ({ prepare: (page) => page.route(pattern, answer) });
-const refusal = (status, code, message) => ({ status, json: { error: { code, message } } });
-const BUSY = { ...refusal(503, "busy", "too many calls wait"), headers: { "Retry-After": "1" } };
-const FORBIDDEN = refusal(403, "forbidden", "ann may not do this");
+/** Returns `open` options that intercept requests matching `pattern`. */
+const intercepting = (pattern, respond) => ({ prepare: (page) => page.route(pattern, respond) });
+const errorResponse = (status, code, message) => ({ status, json: { error: { code, message } } });
+const BUSY = { ...errorResponse(503, "busy", "too many pending calls"), headers: { "Retry-After": "1" } };
+const FORBIDDEN = errorResponse(403, "forbidden", "ann lacks the required role");
 
 /**
- * Pages while the server is slow, refuses, is lost, and is busy; then they go on by themselves. `pages` has for
- * each address a pattern of the request that it begins with.
+ * Checks the loading, forbidden, unreachable and busy states of each page, and that it then recovers. `pages`
+ * maps each page's path to a pattern that matches its first request.
  */
 async function checkStates(base, pages, options) {
   const { page, close } = await open(`${base}/console/icon.svg`, options);
   for (const [address, pattern] of Object.entries(pages)) {
-    const { promise: isAnswered, resolve: answer } = withResolvers();
-    let state = (route) => isAnswered.then(() => route.fulfill(FORBIDDEN));
+    const { promise: released, resolve: respond } = withResolvers();
+    let state = (route) => released.then(() => route.fulfill(FORBIDDEN));
     await page.route(pattern, (route) => state(route));
     await page.goto(base + address);
-    await page.getByText("Asking the server").waitFor();
-    answer();
-    await page.getByText("You have no permission: ann may not do this.").waitFor();
+    await page.getByText("Loading…").waitFor();
+    respond();
+    await page.getByText("Permission denied: ann lacks the required role.").waitFor();
     state = (route) => route.abort("connectionrefused");
     await page.reload();
-    await page.getByRole("status").getByText("This node does not answer.").waitFor();
+    await page.getByRole("status").getByText("Cannot reach this node.").waitFor();
     state = (route) => route.fulfill({ ...BUSY, headers: { "Retry-After": "0.1" } });
-    await page.getByText("The server is busy").waitFor();
+    await page.getByText("Server busy").waitFor();
     await page.unroute(pattern);
     await page.getByRole("heading", { level: 2 }).first().waitFor();
   }
@@ -201,25 +206,25 @@ async function checkStates(base, pages, options) {
 
 function withResolvers() {
   let resolve;
-  return { promise: new Promise((given) => (resolve = given)), resolve };
+  return { promise: new Promise((provided) => (resolve = provided)), resolve };
 }
 
-/** Asks until the answer is something. */
-async function until(ask) {
-  for (const end = Date.now() + PATIENCE_MS; Date.now() < end; await sleep(25)) {
-    const answer = await ask();
-    if (answer) return answer;
+/** Polls `condition` until it returns a truthy value, and returns that value. */
+async function until(condition) {
+  for (const end = Date.now() + TIMEOUT_MS; Date.now() < end; await sleep(25)) {
+    const result = await condition();
+    if (result) return result;
   }
-  assert.fail(`waited in vain for ${ask}`);
+  assert.fail(`timed out waiting for ${condition}`);
 }
 
 const newDirectory = () => fs.mkdtempSync(path.join(os.tmpdir(), "tollgate-console-"));
 
-/** Runs the program in a directory, both of which go when the script ends. */
-function start(directory, ...words) {
+/** Runs the binary in `directory`. Kills it and deletes the directory when the script ends. */
+function start(directory, ...args) {
   // Addresses are read from the log, so it must have its default level.
   const env = { ...process.env, RUST_LOG: undefined };
-  const child = spawn(program, words, { cwd: directory, env, stdio: ["ignore", "ignore", "pipe"] });
+  const child = spawn(program, args, { cwd: directory, env, stdio: ["ignore", "ignore", "pipe"] });
   let log = "";
   child.stderr.on("data", (text) => (log += text));
   const ended = once(child, "exit");
@@ -237,17 +242,17 @@ function start(directory, ...words) {
   return { whileRunning, kill };
 }
 
-/** `tollgate demo`, once it has said where its console is. */
+/** Starts `tollgate demo` and waits for it to print the console's URL. */
 async function demo(...options) {
   const ports = PORTS.flatMap((name) => [`--${name}-port`, "0"]);
   const { whileRunning, kill } = start(newDirectory(), "demo", ...ports, ...options);
-  const [, base] = await whileRunning((log) => /the console is at (http:[^ ]+?)\/:/.exec(log));
+  const [, base] = await whileRunning((log) => /the console is at (http:\S+?)\/\s/.exec(log));
   return { base, kill };
 }
 
 /**
- * A real server on empty data, until the script ends. `keys` and `tables` are more of its configuration, as
- * `packs = ["…"]` and `[[users]] …`. `post` sends JSON and gives the answer's; `command` runs the program.
+ * Starts a server with an empty data directory. `keys` and `tables` add TOML to its configuration, such as
+ * `packs = ["…"]` and `[[users]] …`. In the result, `get` and `post` call the API and `command` runs the CLI.
  */
 async function tollgate({ keys = "", tables = "" } = {}) {
   const directory = newDirectory();
@@ -273,32 +278,32 @@ async function tollgate({ keys = "", tables = "" } = {}) {
       headers: { "Content-Type": "application/json", ...headers },
       body: JSON.stringify(body),
     });
-  const command = async (...words) => (await promisify(execFile)(program, words, { cwd: directory })).stdout;
+  const command = async (...args) => (await promisify(execFile)(program, args, { cwd: directory })).stdout;
   return { base, volt, http, kafka, directory, get: send, post, command, kill };
 }
 
 function chromiumPath() {
   const directories = process.env.PATH.split(path.delimiter);
-  const places = directories.map((directory) => path.join(directory, "chromium-headless-shell"));
-  return places.find((place) => fs.existsSync(place));
+  const candidates = directories.map((directory) => path.join(directory, "chromium-headless-shell"));
+  return candidates.find((candidate) => fs.existsSync(candidate));
 }
 
-/** Runs `prepare`, then the checks in their order, and says which failed. */
+/** Runs `prepare`, then the tests in order, and reports the failures. */
 async function run(checks, prepare) {
-  fs.mkdirSync(pictures, { recursive: true });
+  fs.mkdirSync(screenshotDirectory, { recursive: true });
   let failures = 0;
   try {
     browser = await chromium.launch({ executablePath: chromiumPath(), args: QUIET });
     atEnd(() => browser.close());
     await prepare?.();
     for (const [name, check] of Object.entries(checks)) {
-      if (name.includes(process.env.ONLY ?? "") && !(await passes(name, check))) failures += 1;
+      if (name.includes(process.env.ONLY ?? "") && !(await runTest(name, check))) failures += 1;
     }
   } catch (error) {
     reportFailure("test harness", error);
     failures += 1;
   } finally {
-    for (const ending of endings) await ending();
+    for (const cleanup of cleanups) await cleanup();
   }
   console.log(failures > 0 ? `${failures} failed` : "done");
   process.exitCode = failures > 0 ? 1 : 0;
@@ -311,7 +316,7 @@ function reportFailure(name, error) {
   console.error(`${name}: ${error.stack.replaceAll(/\s+/g, " ").slice(0, 700)}`);
 }
 
-async function passes(name, check) {
+async function runTest(name, check) {
   const start = Date.now();
   try {
     await check();
@@ -320,9 +325,9 @@ async function passes(name, check) {
   } catch (error) {
     reportFailure(name, error);
     for (const context of browser.contexts()) {
-      console.log(context.complaints.join("\n"));
+      console.log(context.errors.join("\n"));
       const screenshot = `failed-${name.replaceAll(/\W+/g, "-")}`;
-      for (const page of context.pages()) await picture(page, screenshot, true).catch(console.log);
+      for (const page of context.pages()) await saveScreenshot(page, screenshot, true).catch(console.log);
       await context.close();
     }
     return false;
@@ -332,10 +337,10 @@ async function passes(name, check) {
 module.exports = {
   BUSY,
   FORBIDDEN,
-  answering,
+  intercepting,
   atEnd,
   checkAccessibility,
-  checkLooks,
+  checkAppearance,
   checkStates,
   checkTree,
   choose,
@@ -343,9 +348,9 @@ module.exports = {
   heading,
   heading2,
   open,
-  picture,
+  saveScreenshot,
   press,
-  refusal,
+  errorResponse,
   run,
   tabTo,
   tollgate,

@@ -1,23 +1,23 @@
-// From an open node to one with users, roles and an audit trail, with a real server. Each check goes on from the
-// one before. support.js says how to run it.
+// Tests authentication, users, roles and the audit log against a real server. Each test depends on the
+// previous one. See support.js for usage.
 "use strict";
 
 const assert = require("node:assert/strict");
 const support = require("./support");
 
-const { checkAccessibility, checkLooks, checkStates, checkTree, heading, open, press, tabTo, write } =
+const { checkAccessibility, checkAppearance, checkStates, checkTree, heading, open, press, tabTo, write } =
   support;
 const [FIRST, SECOND, THIRD] = ["the first password", " ends in a space ", "a third password"];
 
 let node, administrator;
 
 async function setPassword(page, password, again = password) {
-  await write(page, page.getByLabel("New password, 12"), password);
-  await write(page, page.getByLabel("The same again"), again);
+  await write(page, page.getByLabel("New password (at least 12"), password);
+  await write(page, page.getByLabel("Confirm password"), again);
 }
 
 async function logIn(page, name, password) {
-  await write(page, page.getByLabel("Name"), name);
+  await write(page, page.getByLabel("Username"), name);
   await write(page, page.getByLabel("Password"), password);
   await page.keyboard.press("Enter");
 }
@@ -28,67 +28,67 @@ async function tick(page, name) {
 }
 
 const checks = {
-  async "an open node gets its first password"() {
+  async "creating the first administrator enables authentication"() {
     administrator = await open(`${node.base}/`);
     const { page } = administrator;
-    await press(page, page.getByRole("link", { name: "No password yet: set one" }));
+    await press(page, page.getByRole("link", { name: "Set up authentication" }));
     await setPassword(page, FIRST, THIRD);
     await page.keyboard.press("Enter");
-    await page.getByText("The two passwords differ.").waitFor();
-    await checkLooks(page, "admin-open");
+    await page.getByText("Passwords do not match.").waitFor();
+    await checkAppearance(page, "admin-open");
     await setPassword(page, FIRST);
     await page.keyboard.press("Enter");
-    await heading(page, "1 user can log in.");
+    await heading(page, "1 active user");
     assert.equal((await fetch(`${node.base}/api/v1/streams`)).status, 401);
   },
 
   async "a role and a user are added by keyboard"() {
     const { page } = administrator;
     await press(page, page.getByRole("link", { name: "Roles" }));
-    await heading(page, /0 of your own/);
+    await heading(page, /\(0 custom\)/);
     await page.keyboard.press("a");
     await page.keyboard.insertText("tills");
     await tick(page, /^STREAMREAD/);
-    await write(page, page.getByLabel("Single procedures"), "call:RechargeCard");
+    await write(page, page.getByLabel("Individual procedures"), "call:RechargeCard");
     await checkAccessibility(page);
-    await support.picture(page, "admin-role-dialog");
+    await support.saveScreenshot(page, "admin-role-dialog");
     await page.keyboard.press("Enter");
     await page.getByRole("row", { name: /tills .*STREAMREAD.*call:RechargeCard/ }).waitFor();
-    await checkLooks(page, "admin-roles");
+    await checkAppearance(page, "admin-roles");
 
     await press(page, page.getByRole("link", { name: "Users" }));
-    await heading(page, "1 user can log in.");
+    await heading(page, "1 active user");
     await page.keyboard.press("a");
     await page.keyboard.insertText("ann");
     await setPassword(page, SECOND);
     await tick(page, /^tills/);
-    await support.picture(page, "admin-user-dialog");
+    await support.saveScreenshot(page, "admin-user-dialog");
     await page.keyboard.press("Enter");
-    await heading(page, "2 users can log in.");
-    await checkLooks(page, "admin");
+    await heading(page, "2 active users");
+    await checkAppearance(page, "admin");
     await checkTree(page, "admin");
   },
 
-  async "a user logs in, sees only what she may, changes her password and is shut out"() {
+  async "a user logs in, sees only permitted pages, changes their password and is disabled"() {
     const { page, close } = await open(`${node.base}/console/streams/FRAUD`);
     await logIn(page, "ann", FIRST);
-    await page.getByText("The name or the password is wrong.").waitFor();
-    await checkLooks(page, "login");
+    await page.getByText("Incorrect username or password.").waitFor();
+    await checkAppearance(page, "login");
     await logIn(page, "ann", SECOND);
-    await heading(page, /^FRAUD has had 0 rows/);
+    await heading(page, /^FRAUD: 0 rows written/);
     assert.deepEqual(
       await page.getByRole("navigation", { name: "Pages" }).getByRole("link").allTextContents(),
       ["Streams"],
     );
     await page.goto(`${node.base}/console/sql`);
-    await page.getByText("You have no permission: this page needs SQLREAD.").waitFor();
+    await page.getByText("Permission denied: this page requires SQLREAD.").waitFor();
 
     await press(page, page.getByRole("link", { name: "ann (tills)" }));
-    await write(page, page.getByLabel("Present password"), SECOND);
+    await write(page, page.getByLabel("Current password"), SECOND);
     await setPassword(page, THIRD);
-    await checkLooks(page, "account");
+    await checkAppearance(page, "account");
     await page.keyboard.press("Enter");
-    await page.getByText("Your password is changed.").waitFor();
+    await page.getByText("Password changed.").waitFor();
     await press(page, page.getByRole("button", { name: "Log out" }));
     await heading(page, "Log in to Tollgate");
     await page.goto(`${node.base}/console/login?next=//elsewhere.example/`);
@@ -101,14 +101,14 @@ const checks = {
     await close(["401"]);
   },
 
-  async "the audit trail has what was done"() {
+  async "the audit log records the changes"() {
     const { page, close } = administrator;
-    await press(page, page.getByRole("link", { name: "Audit trail" }));
+    await press(page, page.getByRole("link", { name: "Audit log" }));
     await page
       .getByRole("row", { name: /admin .*tills/ })
       .first()
       .waitFor();
-    await checkLooks(page, "admin-audit");
+    await checkAppearance(page, "admin-audit");
     const storageState = await page.context().storageState();
     await close();
     await checkStates(
@@ -118,11 +118,11 @@ const checks = {
     );
   },
 
-  async "single sign-on is offered where there is one"() {
+  async "single sign-on is offered when configured"() {
     const json = { user: null, roles: [], permissions: [], login_required: true, single_sign_on: true };
     const { page, close } = await open(
       `${node.base}/console/sql`,
-      support.answering(/v1\/session$/, (route) => route.fulfill({ json })),
+      support.intercepting(/v1\/session$/, (route) => route.fulfill({ json })),
     );
     const link = page.getByRole("link", { name: "Log in with single sign-on" });
     assert.equal(await link.getAttribute("href"), "/api/v1/session/oidc?next=%2Fconsole%2Fsql");

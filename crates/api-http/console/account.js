@@ -1,29 +1,29 @@
-// Who one is here: roles and what they allow, a new password, and the way out.
+// The account page: the user's roles and permissions, password change and logout.
 
+import { section } from "./components.js";
+import { field } from "./dialog.js";
 import { h } from "./dom.js";
 import { post } from "./http.js";
-import { section } from "./parts.js";
-import { MEANINGS, newPassword, samePassword } from "./permissions.js";
+import { PageController, button } from "./page_controller.js";
+import { PERMISSION_DESCRIPTIONS, confirmedPassword, newPassword } from "./permissions.js";
 import { logOut, session } from "./session.js";
-import { field } from "./work_dialog.js";
-import { WorkPage, button } from "./work_page.js";
 
 export function account(element, url, open) {
   if (session().user === null) return open("/console/admin");
-  const page = new WorkPage(element, "Your account", () => view(page), { leave });
+  const page = new PageController(element, "Your account", () => view(page), { leave });
   page.on("submit", ({ target: form }) =>
     page.attempt(async () => {
       const values = Object.fromEntries(new FormData(form));
-      await post("/api/v1/session/password", { old: values.old, new: samePassword(values) });
+      await post("/api/v1/session/password", { old: values.old, new: confirmedPassword(values) });
       form.reset();
-      page.say("Your password is changed.");
+      page.notify("Password changed.");
     }),
   );
-  page.hasRead(null);
+  page.onLoaded(null);
   return page.stop;
 }
 
-/** Nothing that was read stays for who comes next: neither in the pages' memory nor in the window's. */
+/** Logs out, then clears session storage and reloads so that no data remains for the next user. */
 async function leave() {
   await logOut();
   sessionStorage.clear();
@@ -33,17 +33,19 @@ async function leave() {
 function view(page) {
   const { user, roles, permissions } = session();
   const allowed = permissions.includes("ADMIN") ? ["ADMIN"] : permissions;
-  const line = (name) => h("div", h("dt", h("code", name)), h("dd", MEANINGS[name]));
-  const role = roles.length > 0 ? `as ${roles.join(" and ")}` : "without a role";
+  const line = (name) => h("div", h("dt", h("code", name)), h("dd", PERMISSION_DESCRIPTIONS[name]));
+  const role = roles.length > 0 ? roles.join(", ") : "no roles";
   return [
-    h("div.title", h("h1", `You are ${user}, ${role}.`), button("Log out", "leave")),
+    h("div.title", h("h1", `Logged in as ${user} (${role})`), button("Log out", "leave")),
     page.messages(),
     h(
       "div.halves",
       section(
         "allowed",
-        "What you may do",
-        allowed.length > 0 ? h("dl.terms", allowed.map(line)) : h("p.empty", "Nothing in the console yet."),
+        "Permissions",
+        allowed.length > 0
+          ? h("dl.terms", allowed.map(line))
+          : h("p.empty", "You have no console permissions."),
       ),
       section(
         "password",
@@ -51,7 +53,7 @@ function view(page) {
         h(
           "form.fields",
           h("input", { name: "user", value: user, autocomplete: "username", hidden: true }),
-          field("Present password", "old", {
+          field("Current password", "old", {
             type: "password",
             required: true,
             autocomplete: "current-password",

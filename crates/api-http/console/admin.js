@@ -1,18 +1,19 @@
-// Users, roles and the audit trail. On a node without users it is the page that sets the first password.
+// The admin page: users, roles and the audit log. While authentication is disabled, it shows a form that
+// creates the first administrator.
 
-import { auditTrail } from "./admin_audit.js";
-import { address } from "./casework.js";
+import { auditLog } from "./admin_audit.js";
+import { consoleUrl } from "./casework.js";
+import { section } from "./components.js";
+import { dialog, field } from "./dialog.js";
 import { h } from "./dom.js";
 import { plural } from "./format.js";
 import { get, post, remove } from "./http.js";
 import { idOf } from "./links.js";
-import { section } from "./parts.js";
-import { MEANINGS, newPassword, samePassword } from "./permissions.js";
-import { logIn, may, session, userName } from "./session.js";
-import { dialog, field } from "./work_dialog.js";
-import { WorkPage, button, commandLine, joined, quote, tabs, wideTable } from "./work_page.js";
+import { PageController, button, commandLine, joined, quote, tabs, wideTable } from "./page_controller.js";
+import { PERMISSION_DESCRIPTIONS, confirmedPassword, newPassword } from "./permissions.js";
+import { hasPermission, logIn, session, userName } from "./session.js";
 
-/** More are found by their names. */
+/** Maximum number of users listed. Search finds the rest. */
 const USERS_SHOWN = 100;
 
 const userPath = (name) => `/api/v1/users/${encodeURIComponent(name)}`;
@@ -20,99 +21,104 @@ const rolePath = (name) => `/api/v1/roles/${encodeURIComponent(name)}`;
 const command = (...words) => ["tollgate", ...words.flat()].map(quote).join(" ");
 
 export function admin(element, url, open) {
-  const part = may("ADMIN") ? idOf(url) : "audit";
-  if (part === "audit") return auditTrail(element, url, views(part));
+  const part = hasPermission("ADMIN") ? idOf(url) : "audit";
+  if (part === "audit") return auditLog(element, url, views(part));
   if (!session().login_required) return firstUser(element, open);
-  const state = { wanted: url.searchParams.get("name") ?? "" };
+  const state = { query: url.searchParams.get("name") ?? "" };
   const read = () => Promise.all([get("/api/v1/users"), get("/api/v1/roles")]);
-  const refresh = () => page.read(read, (answers) => Object.assign(state, ...answers));
-  const ask = (question) => (name) => {
-    const { act, done, ...rest } = question(state, name);
+  const refresh = () => page.read(read, (responses) => Object.assign(state, ...responses));
+  const openDialog = (define) => (name) => {
+    const { onSubmit, done, ...rest } = define(state, name);
     const change = async (values, { form }) => {
-      await act(values, new FormData(form));
-      page.say(done(values));
+      await onSubmit(values, new FormData(form));
+      page.notify(done(values));
       refresh();
     };
-    dialog(page, { ...rest, isSigned: false, act: change });
+    dialog(page, { ...rest, needsAuthor: false, onSubmit: change });
   };
   const actions = Object.fromEntries(
-    Object.entries(QUESTIONS).map(([name, question]) => [name, ask(question)]),
+    Object.entries(DIALOGS).map(([name, define]) => [name, openDialog(define)]),
   );
   const view = () => (part === "roles" ? roleList : userList)(state, [views(part), page.messages()]);
-  const page = new WorkPage(element, "Admin", view, actions);
+  const page = new PageController(element, "Admin", view, actions);
   refresh();
   return page.stop;
 }
 
-function views(here) {
+function views(current) {
   const all = [
-    may("ADMIN") && ["Users", address(["admin"]), here !== "roles" && here !== "audit"],
-    may("ADMIN") && session().login_required && ["Roles", address(["admin", "roles"]), here === "roles"],
-    may("AUDIT") && ["Audit trail", address(["admin", "audit"]), here === "audit"],
+    hasPermission("ADMIN") && ["Users", consoleUrl(["admin"]), current !== "roles" && current !== "audit"],
+    hasPermission("ADMIN") &&
+      session().login_required && ["Roles", consoleUrl(["admin", "roles"]), current === "roles"],
+    hasPermission("AUDIT") && ["Audit log", consoleUrl(["admin", "audit"]), current === "audit"],
   ];
   return tabs("Admin", all.filter(Boolean));
 }
 
 function firstUser(element, open) {
   const view = () => [
-    h("h1", "This node has no password: whoever reaches it may do anything."),
+    h("h1", "Authentication is disabled: anyone who can reach this node has full access"),
     views(""),
     section(
       "first",
-      "Set the first password",
+      "Create the first administrator",
       h(
         "form.fields",
-        h("p", "From then on every port asks for a login: programs that call this node need a user, too."),
-        field("Name of the administrator", "user", {
+        h("p", "This enables authentication on every port. Client applications will also need credentials."),
+        field("Username", "user", {
           value: "admin",
           required: true,
           autocomplete: "username",
         }),
         newPassword(),
         page.messages(),
-        h("button.primary", "Set the password and log in"),
+        h("button.primary", "Enable authentication"),
         commandLine(command("user", "add", "admin", "--roles", "admin")),
       ),
     ),
   ];
-  const page = new WorkPage(element, "Admin", view);
+  const page = new PageController(element, "Admin", view);
   page.on("submit", ({ target: form }) =>
     page.attempt(async () => {
       const values = Object.fromEntries(new FormData(form));
-      const [name, password] = [values.user.trim(), samePassword(values)];
+      const [name, password] = [values.user.trim(), confirmedPassword(values)];
       await post(userPath(name), { password, roles: ["admin"] });
       await logIn(name, password);
       open("/console/admin");
     }),
   );
-  page.hasRead(null);
+  page.onLoaded(null);
   return page.stop;
 }
 
-function userList({ users, wanted }, frame) {
-  const found = users.filter(({ name }) => name.toLowerCase().includes(wanted.toLowerCase()));
+function userList({ users, query }, header) {
+  const found = users.filter(({ name }) => name.toLowerCase().includes(query.toLowerCase()));
   const disabled = users.filter((user) => user.disabled).length;
   const search = h(
     "form",
-    { action: address(["admin"]) },
-    field("Find a user", "name", { type: "search", value: wanted }),
+    { action: consoleUrl(["admin"]) },
+    field("Search users", "name", { type: "search", value: query }),
   );
   const add = { key: "a", isPrimary: true, command: command("user", "add", "NAME") };
   return [
     h(
       "h1",
-      `${plural(users.length - disabled, "user")} can log in${disabled > 0 ? `, ${disabled} can't` : ""}.`,
+      `${plural(users.length - disabled, "active user")}${disabled > 0 ? `, ${disabled} disabled` : ""}`,
     ),
-    frame,
+    header,
     section(
       "entries",
       "Users",
-      h("div.buttons", search, button("Add a user…", "addUser", add)),
+      h("div.buttons", search, button("Add user…", "addUser", add)),
       found.length > 0
-        ? wideTable("Users", ["Name", "Roles", "State", ">Change"], found.slice(0, USERS_SHOWN).map(userLine))
-        : h("p.empty", `No user has ${wanted} in their name.`),
+        ? wideTable(
+            "Users",
+            ["Name", "Roles", "Status", ">Actions"],
+            found.slice(0, USERS_SHOWN).map(userLine),
+          )
+        : h("p.empty", `No users match "${query}".`),
       found.length > USERS_SHOWN &&
-        h("p.hint", `The first ${USERS_SHOWN} are shown; a name finds any other.`),
+        h("p.hint", `Showing the first ${USERS_SHOWN} users. Search by name to find others.`),
     ),
   ];
 }
@@ -122,7 +128,7 @@ const change = (label, action, name) =>
 
 function userLine({ name, roles, disabled, has_password, configured }) {
   const changes = [change("Roles", "setRoles", name)];
-  // Nobody shuts themselves out by a slip. One's own password is changed on the page of one's account.
+  // Prevent users from locking themselves out. They change their own password on the account page.
   if (name !== userName()) {
     changes.push(change("Password", "setPassword", name));
     changes.push(
@@ -137,23 +143,19 @@ function userLine({ name, roles, disabled, has_password, configured }) {
     h("td", roles.join(", ") || "none"),
     h(
       "td",
-      disabled
-        ? h("span.badge.reject", "disabled")
-        : has_password
-          ? "enabled"
-          : "enabled, without a password",
+      disabled ? h("span.badge.reject", "disabled") : has_password ? "enabled" : "enabled (no password)",
     ),
-    h("td.number", configured ? h("span.quiet", "in the configuration file") : joined(changes, " ")),
+    h("td.number", configured ? h("span.quiet", "managed in the configuration file") : joined(changes, " ")),
   );
 }
 
-function roleList({ roles, users }, frame) {
+function roleList({ roles, users }, header) {
   const line = ({ name, grants, built_in }) =>
     h(
       "tr",
       { "data-key": name },
       h("th", { scope: "row" }, name),
-      h("td", joined(grants.map((grant) => h("code", { title: MEANINGS[grant] }, grant)))),
+      h("td", joined(grants.map((grant) => h("code", { title: PERMISSION_DESCRIPTIONS[grant] }, grant)))),
       h("td.number", users.filter((user) => user.roles.includes(name)).length),
       h(
         "td.number",
@@ -164,132 +166,136 @@ function roleList({ roles, users }, frame) {
     );
   const add = { key: "a", isPrimary: true, command: command("role", "set", "NAME", "GRANT") };
   return [
-    h(
-      "h1",
-      `There are ${plural(roles.length, "role")}, ${roles.filter((role) => !role.built_in).length} of your own.`,
-    ),
-    frame,
+    h("h1", `${plural(roles.length, "role")} (${roles.filter((role) => !role.built_in).length} custom)`),
+    header,
     section(
       "roles",
       "Roles",
-      h("div.buttons", button("Add a role…", "setRole", add)),
-      wideTable("Roles", ["Name", "Grants", ">Users", ">Change"], roles.map(line)),
+      h("div.buttons", button("Add role…", "setRole", add)),
+      wideTable("Roles", ["Name", "Grants", ">Users", ">Actions"], roles.map(line)),
     ),
   ];
 }
 
-/** Boxes for `[name, meaning]`; `ticked` finds those that are ticked among a dialog's values. */
-function boxes(legend, all, chosen) {
-  const box = ([name, meaning]) =>
+/** Renders a checkbox for each `[name, description]` pair. `checkedNames` reads the selection back. */
+function checkboxes(legend, all, chosen) {
+  const box = ([name, description]) =>
     h(
       "label.check",
       h("input", { type: "checkbox", name: `box ${name}`, checked: chosen.includes(name) }),
       h("b", name),
       " ",
-      h("span", meaning),
+      h("span", description),
     );
   return h("fieldset", h("legend", legend), all.map(box));
 }
 
-const ticked = (values) =>
+const checkedNames = (values) =>
   Object.keys(values).flatMap((name) => (name.startsWith("box ") ? [name.slice(4)] : []));
 const roleBoxes = (roles, chosen) =>
-  boxes(
+  checkboxes(
     "Roles",
     roles.map(({ name, grants }) => [name, grants.join(", ")]),
     chosen,
   );
-const withRoles = (values) => (ticked(values).length > 0 ? ["--roles", ticked(values).join(",")] : []);
-const grantsOf = (values) => [...ticked(values), ...(values.single ?? "").split(/[\s,]+/).filter(Boolean)];
+const withRoles = (values) =>
+  checkedNames(values).length > 0 ? ["--roles", checkedNames(values).join(",")] : [];
+const grantsOf = (values) => [
+  ...checkedNames(values),
+  ...(values.single ?? "").split(/[\s,]+/).filter(Boolean),
+];
 
-/** The server makes or changes with one request, so a name that is taken would change somebody else. */
+/** Renders a name field that rejects existing names, because the API would overwrite that user or role. */
 function nameField(taken) {
   const escaped = taken.map(({ name }) => name.replaceAll(/[$()*+.?[\\\]^{|}/]/g, "\\$&"));
   return field("Name", "name", {
     required: true,
     pattern: `(?!(${escaped.join("|")})$)\\S+`,
-    title: "A name that is not taken",
+    title: "A unique name without spaces",
   });
 }
 
-/** What each button asks. `act` gets the fields twice: trimmed, and as they were typed, for passwords. */
-const QUESTIONS = {
+/** Dialogs by action name. `onSubmit` receives the trimmed values and, for passwords, the raw form data. */
+const DIALOGS = {
   addUser: ({ users, roles }) => ({
-    title: "Add a user",
+    title: "Add user",
     fields: [nameField(users), newPassword(), roleBoxes(roles, [])],
     submit: "Add",
     command: (values) => command("user", "add", values.name ?? "NAME", withRoles(values)),
-    act: (values, typed) =>
+    onSubmit: (values, formData) =>
       post(userPath(values.name), {
-        password: samePassword(Object.fromEntries(typed)),
-        roles: ticked(values),
+        password: confirmedPassword(Object.fromEntries(formData)),
+        roles: checkedNames(values),
       }),
-    done: ({ name }) => `${name} can log in.`,
+    done: ({ name }) => `User ${name} added.`,
   }),
   setRoles: ({ users, roles }, name) => ({
-    title: `Roles of ${name}`,
+    title: `Edit roles for ${name}`,
     fields: roleBoxes(roles, users.find((user) => user.name === name).roles),
     submit: "Save",
-    command: (values) => command("user", "roles", name, ticked(values)),
-    act: (values) => post(userPath(name), { roles: ticked(values) }),
-    done: (values) => `${name} is now ${ticked(values).join(" and ") || "without a role"}.`,
+    command: (values) => command("user", "set-roles", name, checkedNames(values)),
+    onSubmit: (values) => post(userPath(name), { roles: checkedNames(values) }),
+    done: (values) => `Roles for ${name} updated: ${checkedNames(values).join(", ") || "none"}.`,
   }),
   setPassword: (_, name) => ({
-    title: `A new password for ${name}`,
+    title: `Reset password for ${name}`,
     fields: newPassword(),
-    submit: "Set",
+    submit: "Reset password",
     command: () => command("user", "password", name),
-    act: (_, typed) => post(userPath(name), { password: samePassword(Object.fromEntries(typed)) }),
-    done: () => `${name} has a new password.`,
+    onSubmit: (_, formData) =>
+      post(userPath(name), { password: confirmedPassword(Object.fromEntries(formData)) }),
+    done: () => `Password for ${name} reset.`,
   }),
   toggleUser({ users }, name) {
     const disabled = !users.find((user) => user.name === name).disabled;
     const word = disabled ? "Disable" : "Enable";
     return {
       title: `${word} ${name}`,
-      text: disabled ? "They can't log in any more, and keep their roles." : "They can log in again.",
+      text: disabled
+        ? "The user keeps their roles but can no longer log in."
+        : "The user will be able to log in again.",
       submit: word,
       command: () => command("user", word.toLowerCase(), name),
-      act: () => post(userPath(name), { disabled }),
-      done: () => `${name} is ${word.toLowerCase()}d.`,
+      onSubmit: () => post(userPath(name), { disabled }),
+      done: () => `User ${name} ${word.toLowerCase()}d.`,
     };
   },
   removeUser: (_, name) => ({
     title: `Remove ${name}`,
-    text: "They can't log in any more. The audit trail keeps what they did.",
+    text: "The user will no longer be able to log in. Their audit log entries are retained.",
     submit: "Remove",
     command: () => command("user", "remove", name),
-    act: () => remove(userPath(name)),
-    done: () => `${name} is removed.`,
+    onSubmit: () => remove(userPath(name)),
+    done: () => `User ${name} removed.`,
   }),
-  setRole({ roles, permissions }, known) {
-    const grants = roles.find((role) => role.name === known)?.grants ?? [];
+  setRole({ roles, permissions }, existing) {
+    const grants = roles.find((role) => role.name === existing)?.grants ?? [];
     const single = {
       value: grants.filter((grant) => grant.includes(":")).join(" "),
       placeholder: "call:ValidateEntry read:FRAUD",
     };
     return {
-      title: known ? `Grants of ${known}` : "Add a role",
+      title: existing ? `Edit grants for ${existing}` : "Add role",
       fields: [
-        !known && nameField(roles),
-        boxes(
+        !existing && nameField(roles),
+        checkboxes(
           "Permissions",
-          permissions.map((name) => [name, MEANINGS[name]]),
+          permissions.map((name) => [name, PERMISSION_DESCRIPTIONS[name]]),
           grants,
         ),
-        field("Single procedures and topics", "single", single),
+        field("Individual procedures and topics", "single", single),
       ],
-      submit: known ? "Save" : "Add",
-      command: (values) => command("role", "set", known ?? values.name ?? "NAME", grantsOf(values)),
-      act: (values) => post(rolePath(known ?? values.name), { grants: grantsOf(values) }),
-      done: (values) => `The role ${known ?? values.name} is saved.`,
+      submit: existing ? "Save" : "Add",
+      command: (values) => command("role", "set", existing ?? values.name ?? "NAME", grantsOf(values)),
+      onSubmit: (values) => post(rolePath(existing ?? values.name), { grants: grantsOf(values) }),
+      done: (values) => `Role ${existing ?? values.name} saved.`,
     };
   },
   removeRole: (_, name) => ({
-    title: `Remove the role ${name}`,
+    title: `Remove role ${name}`,
     submit: "Remove",
     command: () => command("role", "remove", name),
-    act: () => remove(rolePath(name)),
-    done: () => `The role ${name} is removed.`,
+    onSubmit: () => remove(rolePath(name)),
+    done: () => `Role ${name} removed.`,
   }),
 };

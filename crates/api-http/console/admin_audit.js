@@ -1,23 +1,23 @@
-// The audit trail, newest first, a page at a time.
+// The paginated audit log, newest entry first.
 
-import { address } from "./casework.js";
+import { consoleUrl } from "./casework.js";
+import { section } from "./components.js";
 import { h } from "./dom.js";
 import { clock, count, micros, plural } from "./format.js";
 import { get } from "./http.js";
-import { section } from "./parts.js";
-import { WorkPage, commandLine, wideTable } from "./work_page.js";
+import { PageController, commandLine, wideTable } from "./page_controller.js";
 
 const ROWS_SHOWN = 50;
 
-export function auditTrail(element, url, views) {
-  const given = url.searchParams.get("before") ?? "";
-  const before = /^[1-9]\d{0,14}$/.test(given) ? Number(given) : null;
+export function auditLog(element, url, views) {
+  const provided = url.searchParams.get("before") ?? "";
+  const before = /^[1-9]\d{0,14}$/.test(provided) ? Number(provided) : null;
   const from = before && Math.max(before - ROWS_SHOWN, 0);
   let rows;
-  const page = new WorkPage(element, "Audit trail", () => view(page, views, rows, before));
+  const page = new PageController(element, "Audit log", () => view(page, views, rows, before));
   page.read(
     () => get("/api/v1/audit", { from, limit: ROWS_SHOWN }),
-    (answer) => (rows = answer.rows.filter((row) => !before || row.serial < before).reverse()),
+    (response) => (rows = response.rows.filter((row) => !before || row.serial < before).reverse()),
   );
   return page.stop;
 }
@@ -34,17 +34,15 @@ function view(page, views, rows, before) {
       h("td.quiet", origin),
     );
   const older = {
-    href: address(["admin", "audit"], { before: rows.at(-1)?.serial }),
+    href: consoleUrl(["admin", "audit"], { before: rows.at(-1)?.serial }),
     "aria-keyshortcuts": "n",
   };
   const newest =
-    rows.length > 0
-      ? ["The last entry of the audit trail is from ", micros(rows[0].at_us), "."]
-      : "Nothing is recorded yet.";
+    rows.length > 0 ? ["Audit log: last entry at ", micros(rows[0].at_us)] : "The audit log is empty";
   return [
     h(
       "div.title",
-      h("h1", before ? `The audit trail before entry ${count(before)}` : newest),
+      h("h1", before ? `The audit log before entry ${count(before)}` : newest),
       h("p.as-of", `as of ${clock(page.readAt)}`),
     ),
     views,
@@ -52,13 +50,13 @@ function view(page, views, rows, before) {
     section(
       "audit",
       `${plural(rows.length, "entry", "entries")}, newest first`,
-      h("p.quiet", "Each has the hash of the one before, so this finds any that was changed or taken out:"),
+      h("p.quiet", "Entries form a hash chain. To detect modified or deleted entries, run:"),
       commandLine("tollgate audit verify"),
       rows.length > 0 &&
-        wideTable("Audit trail", [">Entry", "Time", "Who", "What", "Subject", "From"], rows.map(line)),
+        wideTable("Audit log", [">Entry", "Time", "User", "Event", "Subject", "Source"], rows.map(line)),
       h(
         "p.buttons",
-        before && h("a", { href: address(["admin", "audit"]) }, "Newest entries"),
+        before && h("a", { href: consoleUrl(["admin", "audit"]) }, "Newest entries"),
         rows.length === ROWS_SHOWN && rows.at(-1).serial > 0 && h("a", older, "Older entries"),
       ),
     ),

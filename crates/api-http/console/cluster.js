@@ -1,75 +1,88 @@
-// For who is on call: what is wrong and what to do about it, the nodes, and the figures of this one.
+// The cluster page: current issues with their remedies, the member list and this node's statistics.
 
+import { section } from "./components.js";
+import { dialog } from "./dialog.js";
 import { h } from "./dom.js";
-import { bytes, clock, count, micros, number, percent, plural, span } from "./format.js";
+import { bytes, clock, count, formatDuration, micros, number, percent, plural } from "./format.js";
 import { get, request } from "./http.js";
-import { section } from "./parts.js";
-import { may, userName } from "./session.js";
-import { isMember, troubleList, troublesOf } from "./troubles.js";
-import { dialog } from "./work_dialog.js";
-import { WorkPage, button, joined, quote, wideTable } from "./work_page.js";
+import { isMember, issueList, issuesOf } from "./issues.js";
+import { PageController, button, joined, quote, wideTable } from "./page_controller.js";
+import { hasPermission, userName } from "./session.js";
 
 const LINES_SHOWN = 10;
 
-const ofNode = (what) => (name) => `tollgate cluster ${what} ${quote(name)}`;
+const clusterCommand = (subcommand) => (name) => `tollgate cluster ${subcommand} ${quote(name)}`;
 
-/** What operators can do: `body` is sent to `path`. */
-const CHANGES = {
+/** Operator actions. Each one posts `body` to `path`. */
+const OPERATIONS = {
   snapshot: {
-    title: () => "Take a snapshot",
-    text: "Calls go on meanwhile. The next start is quicker, and older parts of the log can go.",
-    submit: "Take it",
+    title: () => "Take snapshot",
+    text: "A snapshot speeds up the next restart and frees old log segments. Calls are not interrupted.",
+    submit: "Take snapshot",
     path: "/api/v1/admin/snapshot",
     command: () =>
       `curl -X POST ${userName() ? `--user ${quote(userName())} ` : ""}${location.origin}/api/v1/admin/snapshot`,
-    done: () => "The snapshot is written.",
+    done: () => "Snapshot written.",
   },
   transfer: {
-    title: (name) => `Have ${name} lead`,
-    text: "Calls wait for a moment while the leader hands over.",
-    submit: "Hand over",
+    title: (name) => `Transfer leadership to ${name}`,
+    text: "Calls pause briefly during the transfer.",
+    submit: "Transfer",
     path: "/api/v1/cluster/transfer",
     body: (node) => ({ node }),
-    command: ofNode("transfer"),
-    done: (name) => `${name} leads.`,
+    command: clusterCommand("transfer"),
+    done: (name) => `${name} is now the leader.`,
   },
   drain: {
     title: (name) => `Drain ${name}`,
-    text: "It hands over and sends its clients away, until it is restarted.",
+    text: "The node gives up leadership and stops serving clients until it is restarted.",
     submit: "Drain",
     path: "/api/v1/admin/drain",
-    command: ofNode("drain"),
-    done: (name) => `${name} is drained and may be stopped.`,
+    command: clusterCommand("drain"),
+    done: (name) => `${name} is drained and safe to stop.`,
   },
   remove: {
     title: (name) => `Remove ${name} from the cluster`,
-    text: "That is for good: it can only come back with an empty data directory.",
+    text: "This cannot be undone. The node can only rejoin with an empty data directory.",
     submit: "Remove",
     path: "/api/v1/cluster/remove",
     body: (node) => ({ node }),
-    command: ofNode("remove"),
-    done: (name) => `${name} is no member any more: stop it, and empty its data directory.`,
+    command: clusterCommand("remove"),
+    done: (name) => `${name} was removed. Stop it and empty its data directory.`,
   },
 };
 
 export function cluster(element) {
   let status;
-  const ask = ({ title, text, submit, path, body, command, done }, name) => {
-    const act = async (_, { signal }) => {
-      // A snapshot may take minutes.
+  const openDialog = ({ title, text, submit, path, body, command, done }, name) => {
+    const onSubmit = async (_, { signal }) => {
+      // Passing `signal` replaces the default timeout, because a snapshot can take minutes.
       const headers = { "Content-Type": "application/json" };
       await request(path, { method: "POST", headers, body: JSON.stringify(body?.(name) ?? {}), signal });
-      page.say(done(name));
+      page.notify(done(name));
     };
-    dialog(page, { title: title(name), text, submit, command: () => command(name), act, isSigned: false });
+    dialog(page, {
+      title: title(name),
+      text,
+      submit,
+      command: () => command(name),
+      onSubmit,
+      needsAuthor: false,
+    });
   };
-  const actions = Object.entries(CHANGES).map(([action, change]) => [action, (name) => ask(change, name)]);
-  const page = new WorkPage(element, "Cluster", () => view(page, status), Object.fromEntries(actions));
-  page.poll(read, (answer) => (status = answer));
+  const actions = Object.entries(OPERATIONS).map(([action, change]) => [
+    action,
+    (name) => openDialog(change, name),
+  ]);
+  const page = new PageController(element, "Cluster", () => view(page, status), Object.fromEntries(actions));
+  page.poll(read, (response) => (status = response));
   return page.stop;
 }
 
-/** Only the leader exports. Without one the page is needed most, so it does not wait for that. */
+/**
+ * Fetches this node's status, plus the export status if another node is the leader. Exports run only on the
+ * leader, so that request is skipped when there is none and cannot block the page during an outage.
+ */
 async function read() {
   const status = await get("/api/v1/status");
   const [, ...others] = status.cluster?.nodes ?? [];
@@ -80,69 +93,67 @@ async function read() {
 function change(label, action, name) {
   const named = name && `${label}: ${name}`;
   return (
-    may("OPERATE") &&
-    button(`${label}…`, action, { value: name, name: named, command: CHANGES[action].command(name) })
+    hasPermission("OPERATE") &&
+    button(`${label}…`, action, { value: name, name: named, command: OPERATIONS[action].command(name) })
   );
 }
 
 function view(page, status) {
-  const troubles = troublesOf(status);
+  const issues = issuesOf(status);
   const nodes = section(
     "nodes",
     "Nodes",
     nodeTable(status),
-    h("div.buttons", change("Take a snapshot", "snapshot")),
+    h("div.buttons", change("Take snapshot", "snapshot")),
   );
   nodes.dataset.key = "nodes";
   return [
-    h("div.title", h("h1", sentence(page, status, troubles)), h("p.as-of", `as of ${clock(page.readAt)}`)),
+    h("div.title", h("h1", headline(page, status, issues)), h("p.as-of", `as of ${clock(page.readAt)}`)),
     page.messages(),
-    troubleList(troubles),
-    figures(status),
+    issueList(issues),
+    stats(status),
     nodes,
     h("div.halves", procedures(status.calls), tables(status.storage)),
-    changes(status),
+    recentEvents(status),
   ];
 }
 
-function sentence(page, { cluster }, troubles) {
-  if (page.failure?.kind === "lost") return "This node does not answer.";
-  if (troubles.length > 1)
-    return `${troubles[0].text} There ${troubles.length > 2 ? "are" : "is"} ${troubles.length - 1} more to look at.`;
-  if (troubles.length > 0) return troubles[0].text;
-  if (!cluster) return "Nothing is wrong. This node works alone.";
+function headline(page, { cluster }, issues) {
+  if (page.failure?.kind === "unreachable") return "Cannot reach this node.";
+  if (issues.length > 1) return `${issues[0].text} (+${plural(issues.length - 1, "more issue")})`;
+  if (issues.length > 0) return issues[0].text;
+  if (!cluster) return "Healthy: standalone node";
   const leader = cluster.nodes.find((node) => node.role === "leader");
-  return `Nothing is wrong. ${leader.name} leads ${plural(cluster.nodes.filter(isMember).length, "node")}.`;
+  return `Healthy: ${plural(cluster.nodes.filter(isMember).length, "node")}, leader ${leader.name}`;
 }
 
-function figures({ machine, process, log, calls, ports, service }) {
+function stats({ machine, process, log, calls, ports, service }) {
   const mean = (us, times) => (times > 0 ? `${number(us / times / 1000)} ms` : "–");
   const share =
-    machine.memory_bytes > 0 ? `, ${percent(process.resident_bytes / machine.memory_bytes)} of all` : "";
+    machine.memory_bytes > 0 ? ` (${percent(process.resident_bytes / machine.memory_bytes)})` : "";
   const all = [
-    [bytes(process.resident_bytes), `of memory${share}`],
-    [bytes(machine.disk_free_bytes), "free on the disk"],
-    [mean(calls.latency.sum_us, calls.latency.calls), "a call, on average"],
-    [mean(log.sync_us, log.syncs), "a write to the log"],
-    [count(Object.values(ports).reduce((sum, port) => sum + port.connections, 0)), "connections"],
-    [span(service.uptime_s * 1000), "since the start"],
+    [bytes(process.resident_bytes), `Memory used${share}`],
+    [bytes(machine.disk_free_bytes), "Free disk space"],
+    [mean(calls.latency.sum_us, calls.latency.calls), "Mean call latency"],
+    [mean(log.sync_us, log.syncs), "Mean log sync time"],
+    [count(Object.values(ports).reduce((sum, port) => sum + port.connections, 0)), "Connections"],
+    [formatDuration(service.uptime_s * 1000), "Uptime"],
   ];
-  const figure = ([value, name]) =>
-    h("li", h("a", { href: "/api/v1/status" }, h("strong", value), " ", name));
-  return h("ul.figures", { "data-key": "figures", "aria-label": "This node" }, all.map(figure));
+  const stat = ([value, name]) => h("li", h("a", { href: "/api/v1/status" }, h("strong", value), " ", name));
+  return h("ul.figures", { "data-key": "figures", "aria-label": "This node" }, all.map(stat));
 }
 
 function stateOf({ is_alive, is_caught_up, impediment }) {
-  if (!is_alive) return ["reject", "no answer"];
-  if (impediment) return ["review", impediment === "drain" ? "drained" : "can't lead"];
-  return is_caught_up ? ["accept", "ok"] : ["review", "behind"];
+  if (!is_alive) return ["reject", "unreachable"];
+  if (impediment) return ["review", impediment === "drain" ? "drained" : "cannot lead"];
+  return is_caught_up ? ["accept", "ok"] : ["review", "lagging"];
 }
 
 function nodeTable({ cluster, machine, version, service, listen }) {
   if (!cluster) {
-    const looks = service.state === "ok" ? "accept" : "review";
+    const style = service.state === "ok" ? "accept" : "review";
     const cells = [
-      h("span.badge", { class: looks }, service.state),
+      h("span.badge", { class: style }, service.state),
       service.partitions.length,
       version,
       listen.volt,
@@ -154,33 +165,29 @@ function nodeTable({ cluster, machine, version, service, listen }) {
       h("th", { scope: "row" }, machine.hostname),
       cells.map((content) => h("td", content)),
     );
-    return wideTable(
-      "Nodes",
-      ["Node", "State", "Partitions", "Version", "Volt port", "HTTP", "Kafka"],
-      [line],
-    );
+    return wideTable("Nodes", ["Node", "Status", "Partitions", "Version", "VoltDB", "HTTP", "Kafka"], [line]);
   }
   const committed = Math.max(...cluster.nodes.map((node) => node.committed_index));
   const line = (node) => {
     const { name, role, is_alive, http } = node;
-    const isThis = node === cluster.nodes[0];
-    const [looks, state] = stateOf(node);
+    const isCurrent = node === cluster.nodes[0];
+    const [style, state] = stateOf(node);
     const buttons = [
-      role === "follower" && state === "ok" && change("Have it lead", "transfer", name),
-      isThis && node.impediment !== "drain" && change("Drain", "drain", name),
+      role === "follower" && state === "ok" && change("Make leader", "transfer", name),
+      isCurrent && node.impediment !== "drain" && change("Drain", "drain", name),
       isMember(node) && change("Remove", "remove", name),
     ];
-    const there = { href: `${location.protocol}//${http}/console/cluster` };
+    const link = { href: `${location.protocol}//${http}/console/cluster` };
     return h(
       "tr",
       { "data-key": node.member },
       h(
         "th",
         { scope: "row" },
-        isThis || !http ? name : h("a", there, name),
-        isThis && h("span.quiet", " (this one)"),
+        isCurrent || !http ? name : h("a", link, name),
+        isCurrent && h("span.quiet", " (this node)"),
       ),
-      h("td", h("span.badge", { class: looks }, state)),
+      h("td", h("span.badge", { class: style }, state)),
       h("td", role),
       h("td", node.version || "–"),
       h("td.number", is_alive ? count(committed - node.committed_index) : "–"),
@@ -191,36 +198,36 @@ function nodeTable({ cluster, machine, version, service, listen }) {
   const nodes = cluster.nodes.toSorted((a, b) => a.name.localeCompare(b.name));
   return wideTable(
     "Nodes",
-    ["Node", "State", "Role", "Version", ">Entries behind", ">Clock ahead", ">Change"],
+    ["Node", "Status", "Role", "Version", ">Lag (entries)", ">Clock offset", ">Actions"],
     nodes.map(line),
   );
 }
 
-/** The largest lines of a table; `line` gives a name and its numbers. */
-function largest(name, title, columns, all, size, line) {
-  const shown = all.filter((one) => size(one) > 0).sort((a, b) => size(b) - size(a));
+/** Renders the top items by `size`. `toCells` returns an item's name followed by its numeric cells. */
+function topItems(name, title, columns, all, size, toCells) {
+  const visible = all.filter((item) => size(item) > 0).sort((a, b) => size(b) - size(a));
   const row = ([first, ...rest]) =>
     h(
       "tr",
       h("th", { scope: "row" }, first),
       rest.map((text) => h("td.number", text)),
     );
-  const rows = shown.slice(0, LINES_SHOWN).map(line).map(row);
+  const rows = visible.slice(0, LINES_SHOWN).map(toCells).map(row);
   return section(
     name,
     title,
-    rows.length > 0 ? wideTable(title, columns, rows) : h("p.empty", "There are none yet."),
+    rows.length > 0 ? wideTable(title, columns, rows) : h("p.empty", "No data yet."),
   );
 }
 
 function procedures({ procedures }) {
   const calls = ({ name, committed, aborted, failed }) =>
     name.startsWith("@") ? 0 : committed + aborted + failed;
-  const line = (one) => [one.name, ...[one.committed, one.aborted, one.failed].map(count)];
-  return largest(
+  const line = (item) => [item.name, ...[item.committed, item.aborted, item.failed].map(count)];
+  return topItems(
     "calls",
-    "Calls since the start",
-    ["Procedure", ">Done", ">Refused", ">Failed"],
+    "Calls since startup",
+    ["Procedure", ">Committed", ">Aborted", ">Failed"],
     procedures,
     calls,
     line,
@@ -230,24 +237,24 @@ function procedures({ procedures }) {
 function tables({ tables }) {
   const size = (table) => (table.rows > 0 ? table.row_bytes + table.tail_bytes + table.index_bytes : 0);
   const line = (table) => [table.name.toLowerCase(), count(table.rows), bytes(size(table))];
-  return largest("tables", "Largest tables", ["Table", ">Rows", ">Memory"], tables, size, line);
+  return topItems("tables", "Largest tables", ["Table", ">Rows", ">Memory"], tables, size, line);
 }
 
-function changes({ backup, cluster, snapshots, process, recovery, version }) {
-  const led = ({ at_us, reason }) => [at_us, `This node came to lead: ${reason}`];
+function recentEvents({ backup, cluster, snapshots, process, recovery, version }) {
+  const leaderEvent = ({ at_us, reason }) => [at_us, `Became leader: ${reason}`];
   const all = [
-    [process.started_ms * 1000, `Version ${version} started, and read its data in ${count(recovery.ms)} ms`],
+    [process.started_ms * 1000, `Started version ${version} (recovery took ${count(recovery.ms)} ms)`],
     snapshots.last_at_ms > 0 && [
       snapshots.last_at_ms * 1000,
-      `A snapshot of ${bytes(snapshots.last_bytes)} was written`,
+      `Wrote snapshot (${bytes(snapshots.last_bytes)})`,
     ],
-    backup?.last_success_us > 0 && [backup.last_success_us, "All that was answered by then is backed up"],
-    ...(cluster?.leader_changes ?? []).map(led),
+    backup?.last_success_us > 0 && [backup.last_success_us, "Backup is complete up to this time"],
+    ...(cluster?.leader_changes ?? []).map(leaderEvent),
   ];
   const line = ([at, text]) => h("div", h("dt", micros(at)), h("dd", text));
   const newest = all
     .filter(Boolean)
     .sort(([a], [b]) => b - a)
     .slice(0, LINES_SHOWN);
-  return section("lately", "Last changes on this node", h("dl.terms", newest.map(line)));
+  return section("node-events", "Recent node events", h("dl.terms", newest.map(line)));
 }

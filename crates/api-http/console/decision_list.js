@@ -1,49 +1,50 @@
-// The newest decisions of the live page, with what filters them.
+// The table of recent decisions on the live page, and its filters.
 
+import { loading, section, table } from "./components.js";
 import { h } from "./dom.js";
 import { GROUPS, ROWS_MAX, keyOf } from "./feed.js";
 import { count, time } from "./format.js";
 import * as links from "./links.js";
 import { actions, badge, groundsOf, scoreText } from "./outcomes.js";
-import { loading, section, table } from "./parts.js";
 
 export function decisionList({ filter, feed, rows, totals }) {
   const title = GROUPS[filter.show || "refused"]?.label ?? filter.show;
   return section(
     "decided",
     `${title}, newest first`,
-    newer(feed.rows, rows),
+    newCount(feed.rows, rows),
     filters(filter, totals),
     content(rows, filter),
-    rows?.length >= ROWS_MAX && h("p.hint", `The newest ${ROWS_MAX} are shown; an id finds any other.`),
+    rows?.length >= ROWS_MAX &&
+      h("p.hint", `Showing the latest ${ROWS_MAX}. Search by ID to find older decisions.`),
   );
 }
 
-/** How many came while the shown ones stand still. */
-function newer(newest, shown) {
-  if (!shown?.length) return null;
-  const place = newest.findIndex((row) => keyOf(row) === keyOf(shown[0]));
-  const number = place < 0 ? newest.length : place;
-  return number > 0 && h("p.newer", `${count(number)} newer wait while you are among these.`);
+/** Renders the number of decisions that arrived while the table was paused by hover or focus. */
+function newCount(newest, visible) {
+  if (!visible?.length) return null;
+  const index = newest.findIndex((row) => keyOf(row) === keyOf(visible[0]));
+  const number = index < 0 ? newest.length : index;
+  return number > 0 && h("p.newer", `${count(number)} new (paused while you browse)`);
 }
 
-/** A form without a button: main.js goes to its address as soon as something is chosen. */
+/** Renders the filter form. It has no submit button, because main.js navigates on every change. */
 function filters(filter, { policies }) {
-  const ofPolicy = policies.filter((policy) => !filter.policy || policy.policy === filter.policy);
-  const rules = new Set(ofPolicy.flatMap((policy) => policy.rules.map((rule) => rule.name)));
-  const same = (name) => [name, name];
+  const selected = policies.filter((policy) => !filter.policy || policy.policy === filter.policy);
+  const rules = new Set(selected.flatMap((policy) => policy.rules.map((rule) => rule.name)));
+  const toOption = (name) => [name, name];
   const groups = Object.entries(GROUPS).map(([value, { label }]) => [value, label]);
   const { about } = filter;
-  const all = { href: links.live({ ...filter, about: "" }), "aria-label": `About ${about}: show all again` };
+  const all = { href: links.live({ ...filter, about: "" }), "aria-label": `Entity ${about}: clear filter` };
   return h(
     "form.filters",
     { action: "/console/", "data-filters": true },
-    select("show", "Decision", filter, [...groups, ...actions().map(same)]),
-    select("policy", "Policy", filter, [["", "any"], ...policies.map(({ policy }) => same(policy))]),
-    select("rule", "Rule", filter, [["", "any"], ...[...rules].map(same)]),
+    select("show", "Decision", filter, [...groups, ...actions().map(toOption)]),
+    select("policy", "Policy", filter, [["", "any"], ...policies.map(({ policy }) => toOption(policy))]),
+    select("rule", "Rule", filter, [["", "any"], ...[...rules].map(toOption)]),
     about && [
       h("input", { type: "hidden", name: "about", value: about }),
-      h("a.chosen", all, "about ", h("b", about), " ×"),
+      h("a.chosen", all, "entity ", h("b", about), " ×"),
     ],
   );
 }
@@ -60,13 +61,13 @@ function content(rows, filter) {
   if (!rows) return loading();
   if (rows.length > 0) {
     return table(
-      ["Time", "Event", "About", "Decision", "Why"],
+      ["Time", "Event", "Entity", "Decision", "Reason"],
       rows.map((row) => line(row, filter)),
     );
   }
   const isFiltered = Object.values(filter).some(Boolean);
   const all = h("a", { href: links.live({ show: "all" }) }, "Show all decisions");
-  return h("p.empty", isFiltered ? "No recent decision is like that. " : "Nothing was refused lately. ", all);
+  return h("p.empty", isFiltered ? "No recent decisions match these filters. " : "No recent declines. ", all);
 }
 
 function line(row, filter) {

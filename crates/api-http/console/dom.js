@@ -1,66 +1,64 @@
-// Elements, and how the next state of a page gets into the document. A page builds the whole of what it
-// shows; `patch` changes only what differs, so that focus, selections and whatever somebody is about to click
-// stay. Events are handled where they arrive, in the document, never by single elements.
+// DOM construction and diffing. A page rebuilds its whole view on every render, and `patch` applies only the
+// differences, which preserves focus, selections and click targets. `patch` does not copy event listeners, so
+// pages use event delegation.
 
 const SVG = "http://www.w3.org/2000/svg";
 
 /**
- * An HTML element: `h("p.hint", { id: "x" }, "text", otherElement)`. Attributes may be left out; those that
- * are null or false are, and so is such content. Lists of content may be nested.
+ * Creates an HTML element: `h("p.hint", { id: "x" }, "text", otherElement)`. The attributes object is
+ * optional. Null, undefined and false attributes and children are skipped, and nested arrays are flattened.
  */
 export function h(name, ...content) {
   const [tag, ...classes] = name.split(".");
   return fill(document.createElement(tag), classes, content);
 }
 
-/** The same for drawings. */
+/** Creates an SVG element. Takes the same arguments as `h`. */
 export function svg(name, ...content) {
   const [tag, ...classes] = name.split(".");
   return fill(document.createElementNS(SVG, tag), classes, content);
 }
 
-const isNothing = (value) => value === null || value === undefined || value === false;
+const isOmitted = (value) => value === null || value === undefined || value === false;
 const isAttributes = (value) => Object.getPrototypeOf(value ?? "") === Object.prototype;
 
 function fill(element, classes, content) {
   const [attributes, children] = isAttributes(content[0]) ? [content[0], content.slice(1)] : [{}, content];
   for (const [name, value] of Object.entries(attributes)) {
-    if (!isNothing(value)) element.setAttribute(name, value === true ? "" : value);
+    if (!isOmitted(value)) element.setAttribute(name, value === true ? "" : value);
   }
   if (classes.length > 0) element.classList.add(...classes);
-  element.append(...children.flat(Infinity).filter((child) => !isNothing(child)));
+  element.append(...children.flat(Infinity).filter((child) => !isOmitted(child)));
   return element;
 }
 
-/**
- * Makes the content of an element look like this. Elements with a `data-key` are the same as long as that is.
- */
+/** Updates the children of `parent` to match `content`. Elements with the same `data-key` are reused. */
 export function patch(parent, ...content) {
-  const next = content.flat(Infinity).filter((child) => !isNothing(child));
-  const wanted = new Set(next.map(keyOf));
-  const kept = new Map();
+  const next = content.flat(Infinity).filter((child) => !isOmitted(child));
+  const nextKeys = new Set(next.map(keyOf));
+  const reusable = new Map();
   for (const child of [...parent.childNodes]) {
     const key = keyOf(child);
     if (key === undefined) continue;
-    if (wanted.has(key)) kept.set(key, child);
+    if (nextKeys.has(key)) reusable.set(key, child);
     else child.remove();
   }
-  let place = parent.firstChild;
+  let cursor = parent.firstChild;
   for (const child of next) {
     const key = keyOf(child);
-    const same = key === undefined ? isSameKind(place, child) && place : kept.get(key);
+    const same = key === undefined ? isSameKind(cursor, child) && cursor : reusable.get(key);
     if (!same) {
-      parent.insertBefore(child, place);
+      parent.insertBefore(child, cursor);
       continue;
     }
-    if (same === place) place = place.nextSibling;
-    else parent.insertBefore(same, place);
+    if (same === cursor) cursor = cursor.nextSibling;
+    else parent.insertBefore(same, cursor);
     patchNode(same, child);
   }
-  while (place) {
-    const rest = place.nextSibling;
-    place.remove();
-    place = rest;
+  while (cursor) {
+    const rest = cursor.nextSibling;
+    cursor.remove();
+    cursor = rest;
   }
 }
 
@@ -82,6 +80,6 @@ function patchNode(old, next) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
   patch(old, ...next.childNodes);
-  // What somebody has chosen once no longer follows the attribute.
+  // After user input, the `selected` property no longer follows the attribute.
   if (old.selected !== next.selected) old.selected = next.selected;
 }

@@ -1,4 +1,4 @@
-// Times in the reader's zone, and numbers, written the same way on every page.
+// Formatting of numbers and times. Times use the browser's time zone.
 
 import { h } from "./dom.js";
 
@@ -18,33 +18,37 @@ export const minute = (at) => MINUTE.format(at);
 export const day = (at) => DAY.format(at);
 export const count = (number) => COUNT.format(number);
 
-/** Digits behind the point only where they say something. */
+/** Formats a number, with at most one decimal below 100 and none otherwise. */
 export const number = (value) => (Math.abs(value) < 100 ? TENTHS : COUNT).format(value);
 export const percent = (share) => PERCENT.format(share);
 
-/** One of a thing, several of them. */
-export const plural = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`;
+/** Formats a count followed by the singular or plural noun. */
+export const plural = (number, item, many = `${item}s`) => `${count(number)} ${number === 1 ? item : many}`;
 
-/** With the date, if it was not today. */
-export function moment(at, now = Date.now()) {
+/** Formats a time, including the date unless it is today. */
+export function dateTime(at, now = Date.now()) {
   if (DATE.format(at) === DATE.format(now)) return clock(at);
   return `${at.getFullYear() === new Date(now).getFullYear() ? day(at) : DATE.format(at)}, ${clock(at)}`;
 }
 
-/** A time in the document: short to read, exact to point at. */
-export function time(text, write = moment) {
+/** Renders a `<time>` element with the exact UTC timestamp as its tooltip. */
+export function time(text, formatter = dateTime) {
   const at = new Date(text);
-  return h("time", { datetime: text, title: `${text.replace("T", " ").replace("Z", "")} UTC` }, write(at));
+  return h(
+    "time",
+    { datetime: text, title: `${text.replace("T", " ").replace("Z", "")} UTC` },
+    formatter(at),
+  );
 }
 
-/** A value of an event as people read it; null is one that was missing. */
-export function value(written) {
-  if (written === null || written === undefined) return h("i", "missing");
-  return /^\d{4}-\d\d-\d\dT[\d:.]+Z$/.test(written) ? time(written) : String(written);
+/** Renders an event field. Null is shown as "missing". */
+export function value(raw) {
+  if (raw === null || raw === undefined) return h("i", "missing");
+  return /^\d{4}-\d\d-\d\dT[\d:.]+Z$/.test(raw) ? time(raw) : String(raw);
 }
 
-/** A span of time, in its largest unit. */
-export function span(ms) {
+/** Formats a duration, rounded to its largest unit. */
+export function formatDuration(ms) {
   const units = [
     [86_400_000, "day"],
     [3_600_000, "hour"],
@@ -55,13 +59,13 @@ export function span(ms) {
   return plural(Math.round(ms / length), name);
 }
 
-/** A time that is given in microseconds since 1970. */
+/** Renders a timestamp given in microseconds since the Unix epoch. */
 export function micros(us) {
   const at = new Date(Number(us) / 1000);
   return Number.isNaN(at.getTime()) ? String(us) : time(at.toISOString());
 }
 
-/** A value of a row. */
+/** Renders a SQL value. */
 export function cell(value, isTime) {
   if (value === null || value === undefined) return h("i.quiet", "null");
   return isTime ? micros(value) : String(value);

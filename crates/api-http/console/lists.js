@@ -1,138 +1,145 @@
-// Lists and tags. The lists that rules ask are here, a page of entries at a time; ledgers are in ledgers.js.
+// The lists page: browses and edits the lists that rules use. The ledger tab is in ledgers.js.
 
-import { address, casework, fromNow, fullName, listPath, postPatiently } from "./casework.js";
+import { casework, consoleUrl, fromNow, fullName, listPath, postWithRetry } from "./casework.js";
+import { section } from "./components.js";
+import { DURATIONS, authorOptions, checkbox, dialog, field } from "./dialog.js";
 import { h } from "./dom.js";
 import { clock, count, plural, time } from "./format.js";
 import { get, post } from "./http.js";
 import { ledgers, listTabs } from "./ledgers.js";
 import * as links from "./links.js";
-import { section } from "./parts.js";
+import { PageController, button, command, dropdown, tabs, wideTable } from "./page_controller.js";
 import { upload } from "./upload.js";
-import { LENGTHS, checkbox, dialog, field, signature } from "./work_dialog.js";
-import { WorkPage, button, choice, command, tabs, wideTable } from "./work_page.js";
 
 const ENTRIES_SHOWN = 50;
-const MATCHES = { exact: "is an entry", prefix: "begins with an entry", network: "lies in a network of it" };
+const MATCHES = { exact: "exact match", prefix: "prefix match", network: "network match" };
 
 export function lists(element, url) {
   if (links.idOf(url) === "ledgers") return ledgers(element, url);
-  const wanted = Object.fromEntries(url.searchParams);
+  const params = Object.fromEntries(url.searchParams);
   let state;
   const refresh = () =>
     page.read(
-      () => read(wanted),
-      (answer) => (state = answer),
+      () => read(params),
+      (response) => (state = response),
     );
-  const changed = (text) => {
-    page.say(text);
+  const onChanged = (text) => {
+    page.notify(text);
     refresh();
   };
-  const page = new WorkPage(element, "Lists and tags", () => view(page, state, wanted), {
-    add: () => dialog(page, addition(state.list, changed)),
-    remove: (entry) => dialog(page, removal(state.list, entry, changed)),
-    upload: () => dialog(page, fileUpload(state.list, changed)),
+  const page = new PageController(element, "Lists and tags", () => view(page, state, params), {
+    add: () => dialog(page, addDialog(state.list, onChanged)),
+    remove: (entry) => dialog(page, removeDialog(state.list, entry, onChanged)),
+    upload: () => dialog(page, uploadDialog(state.list, onChanged)),
   });
   refresh();
   return page.stop;
 }
 
-/** The last text before this one in the order of entries, since the server goes on after an entry. */
-function before(text) {
+/** Returns a string that sorts just before `text`, because the server's `after` cursor is exclusive. */
+function predecessor(text) {
   const characters = [...text];
   const last = characters.pop().codePointAt(0);
   return characters.join("") + (last > 0 ? `${String.fromCodePoint(last - 1)}\u{10ffff}` : "");
 }
 
-async function read({ list: wanted, after, from }) {
-  // The names are those that packs declare: to tell all that there are, the server reads every entry.
+async function read({ list: requested, after, from }) {
+  // Use the names that packs declare. Enumerating all lists would make the server scan every entry.
   const declared = await casework();
   const names = [...new Set(declared.lists.map(({ list }) => list))].sort();
-  const list = wanted || names[0];
+  const list = requested || names[0];
   if (!list) return { names, list, entries: null };
-  const place = { after: from ? before(from) : after, limit: ENTRIES_SHOWN + 1 };
-  const { entries } = await get(listPath(list), place).catch((failure) =>
+  const range = { after: from ? predecessor(from) : after, limit: ENTRIES_SHOWN + 1 };
+  const { entries } = await get(listPath(list), range).catch((failure) =>
     failure.kind === "missing" ? { entries: null } : Promise.reject(failure),
   );
   return { names, list, entries, uses: declared.lists.filter((use) => use.list === list) };
 }
 
-function view(page, state, wanted) {
+function view(page, state, params) {
   const { names, list, entries } = state;
-  const all = names.map((name) => [name, address(["lists"], { list: name }), name === list]);
-  const none = ["A policy makes one with ", h("code", '[lists] blocked_users = "user_id"'), "."];
+  const all = names.map((name) => [name, consoleUrl(["lists"], { list: name }), name === list]);
+  const none = ["Declare a list in a policy with ", h("code", '[lists] blocked_users = "user_id"'), "."];
   return [
-    h("div.title", h("h1", sentence(state, wanted)), h("p.as-of", `as of ${clock(page.readAt)}`)),
+    h("div.title", h("h1", headline(state, params)), h("p.as-of", `as of ${clock(page.readAt)}`)),
     listTabs("lists"),
     page.messages(),
     !list
       ? h("p.empty", none)
-      : h("div.beside", { "data-key": "lists" }, tabs("Lists", all), entries && listOf(state, wanted)),
+      : h("div.split", { "data-key": "lists" }, tabs("Lists", all), entries && listOf(state, params)),
   ];
 }
 
-const hasEnded = ({ until }) => until !== null && Date.parse(until) <= Date.now();
+const isExpired = ({ until }) => until !== null && Date.parse(until) <= Date.now();
 
-function sentence({ list, entries }, { from, after }) {
-  if (!list) return "No rule asks a list yet.";
-  if (!entries) return `There is no list ${list}.`;
-  if (from && entries[0]?.entry !== from) return `${from} is no entry of ${list}.`;
-  if (from) return `${from} ${hasEnded(entries[0]) ? "was" : "is"} on ${list}.`;
-  if (after) return `${list}, after ${after}`;
-  if (entries.length > ENTRIES_SHOWN) return `${list} has more than ${ENTRIES_SHOWN} entries.`;
+function headline({ list, entries }, { from, after }) {
+  if (!list) return "No lists defined";
+  if (!entries) return `List ${list} not found`;
+  if (from && entries[0]?.entry !== from) return `${from} is not on ${list}`;
+  if (from) return `${from} ${isExpired(entries[0]) ? "was" : "is"} on ${list}`;
+  if (after) return `${list}: entries after ${after}`;
+  if (entries.length > ENTRIES_SHOWN) return `${list} has more than ${ENTRIES_SHOWN} entries`;
   return entries.length === 0
-    ? `${list} is empty.`
-    : `${list} has ${plural(entries.length, "entry", "entries")}.`;
+    ? `${list} is empty`
+    : `${list} has ${plural(entries.length, "entry", "entries")}`;
 }
 
 function listOf({ list, entries, uses }, { from, after }) {
-  const shown = entries.slice(0, ENTRIES_SHOWN);
-  const use = (one) => [`${fullName(one)} asks whether `, h("code", one.of), ` ${MATCHES[one.match]}. `];
-  const next = { href: address(["lists"], { list, after: shown.at(-1)?.entry }), "aria-keyshortcuts": "n" };
+  const visible = entries.slice(0, ENTRIES_SHOWN);
+  const use = (item) => [
+    `${fullName(item)} checks `,
+    h("code", item.of),
+    ` against this list (${MATCHES[item.match]}). `,
+  ];
+  const next = {
+    href: consoleUrl(["lists"], { list, after: visible.at(-1)?.entry }),
+    "aria-keyshortcuts": "n",
+  };
   const search = h(
     "form",
-    { action: address(["lists"]), "data-key": `find ${list}` },
+    { action: consoleUrl(["lists"]), "data-key": `find ${list}` },
     h("input", { type: "hidden", name: "list", value: list }),
-    field("Find an entry", "from", { type: "search", value: from, spellcheck: "false" }),
+    field("Search entries", "from", { type: "search", value: from, spellcheck: "false" }),
   );
   return section(
     "entries",
     "Entries",
-    h("p.quiet", uses.length > 0 ? uses.map(use) : "No rule asks this list any more."),
+    h("p.quiet", uses.length > 0 ? uses.map(use) : "No rules use this list."),
     h(
       "div.buttons",
       search,
-      button("Add…", "add", { key: "a", isPrimary: true, command: command(["list", list, "ENTRY"]) }),
-      button("Upload a file…", "upload", { key: "u", command: command(["list", list], { file: "FILE" }) }),
+      button("Add…", "add", { key: "a", isPrimary: true, command: command(["edit-list", list, "ENTRY"]) }),
+      button("Upload CSV…", "upload", { key: "u", command: command(["edit-list", list], { file: "FILE" }) }),
     ),
-    shown.length > 0
+    visible.length > 0
       ? wideTable(
           list,
-          ["Entry", "Until", "Reason", "By", "Since", ">Change"],
-          shown.map((one) => line(list, one)),
+          ["Entry", "Expires", "Reason", "Added by", "Added", ">Actions"],
+          visible.map((item) => line(list, item)),
         )
-      : h("p.empty", from || after ? "No entry comes after this." : "Nothing is on this list."),
+      : h("p.empty", from || after ? "No more entries." : "No entries."),
     h(
       "p.buttons",
-      (from || after) && h("a", { href: address(["lists"], { list }) }, "First entries"),
+      (from || after) && h("a", { href: consoleUrl(["lists"], { list }) }, "First page"),
       entries.length > ENTRIES_SHOWN && h("a", next, `Next ${ENTRIES_SHOWN} entries`),
     ),
   );
 }
 
-function line(list, one) {
-  const { entry, until, reason, author, at } = one;
+function line(list, item) {
+  const { entry, until, reason, author, at } = item;
   const [, decision] = /^decision ([\da-f-]+)$/.exec(author ?? "") ?? [];
   const about = { href: links.live({ show: "all", about: entry }), "data-row": true };
   const removal = {
     value: entry,
     name: `Remove ${entry}`,
-    command: command(["list", list, entry], { remove: true }),
+    command: command(["edit-list", list, entry], { remove: true }),
   };
   return h(
     "tr",
     { "data-key": entry },
     h("th", { scope: "row" }, h("a", about, entry)),
-    h("td", until ? [hasEnded(one) && "ended ", time(until)] : "for good"),
+    h("td", until ? [isExpired(item) && "expired ", time(until)] : "Never"),
     h("td", reason ?? "–"),
     h("td", decision ? h("a", { href: links.why(decision) }, "a rule") : (author ?? "–")),
     h("td", time(at)),
@@ -141,16 +148,16 @@ function line(list, one) {
 }
 
 export const listingFields = () => [
-  choice("For how long", "lasts", [["", "for good"], ...LENGTHS]),
+  dropdown("Duration", "lasts", [["", "Permanent"], ...DURATIONS]),
   field("Reason", "reason", { maxlength: 500 }),
 ];
 
-/** The body that puts entries on a list, by the values of a dialog. */
+/** Builds the request body that adds `entries` to a list, using the dialog's values. */
 export function listing(entries, { lasts, reason, author }) {
   return { put: entries.map((entry) => ({ entry, until: fromNow(lasts), reason, author })) };
 }
 
-function addition(list, changed) {
+function addDialog(list, onChanged) {
   const entriesOf = ({ entries }) =>
     (entries ?? "")
       .split("\n")
@@ -159,57 +166,57 @@ function addition(list, changed) {
   const entries = h("textarea", { name: "entries", rows: 3, required: true, spellcheck: "false" });
   return {
     title: `Add to ${list}`,
-    text: "Rules see it with the next event. An entry that is there already gets the new time and reason.",
-    fields: [h("label", h("span", "Entries, one a line"), entries), listingFields()],
+    text: "Takes effect with the next event. Existing entries are updated with the new expiry and reason.",
+    fields: [h("label", h("span", "Entries (one per line)"), entries), listingFields()],
     submit: "Add",
     command: (values) =>
-      command(["list", list, ...entriesOf(values)], { for: values.lasts, ...signature(values) }),
-    async act(values) {
+      command(["edit-list", list, ...entriesOf(values)], { for: values.lasts, ...authorOptions(values) }),
+    async onSubmit(values) {
       const { put } = await post(listPath(list), listing(entriesOf(values), values));
-      changed(`${put === 1 ? `${entriesOf(values)[0]} is` : `${count(put)} entries are`} on ${list}.`);
+      onChanged(`Added ${put === 1 ? entriesOf(values)[0] : `${count(put)} entries`} to ${list}.`);
     },
   };
 }
 
-function removal(list, entry, changed) {
+function removeDialog(list, entry, onChanged) {
   return {
     title: `Remove ${entry} from ${list}`,
-    text: "Rules no longer see it from the next event on. Back-tests remember that it was there.",
+    text: "Takes effect with the next event. Backtests still apply the entry to earlier events.",
     submit: "Remove",
-    isSigned: false,
-    command: () => command(["list", list, entry], { remove: true }),
-    async act() {
+    needsAuthor: false,
+    command: () => command(["edit-list", list, entry], { remove: true }),
+    async onSubmit() {
       await post(listPath(list), { remove: [entry] });
-      changed(`${entry} is no longer on ${list}.`);
+      onChanged(`Removed ${entry} from ${list}.`);
     },
   };
 }
 
-function fileUpload(list, changed) {
+function uploadDialog(list, onChanged) {
   const options = ({ file, lasts, remove, ...rest }) => ({
     file: file.name || "FILE",
-    ...(remove ? { remove: true } : { for: lasts, ...signature(rest) }),
+    ...(remove ? { remove: true } : { for: lasts, ...authorOptions(rest) }),
   });
   return {
-    title: `Upload a file to ${list}`,
-    text: "The entries are the first column of a CSV file without a heading, of any length.",
+    title: `Upload CSV to ${list}`,
+    text: "Entries are read from the first column. The file can be any size and must not have a header row.",
     fields: [
       field("File", "file", { type: "file", required: true }),
       listingFields(),
-      checkbox("Take these entries off the list instead", "remove"),
+      checkbox("Remove these entries instead of adding them", "remove"),
     ],
     submit: "Upload",
-    command: (values) => command(["list", list], options(values)),
-    async act(values, work) {
+    command: (values) => command(["edit-list", list], options(values)),
+    async onSubmit(values, work) {
       let total = 0;
       const remark = await upload(values.file, [], work, async (lines) => {
         const entries = lines.map(([entry]) => entry);
         const body = values.remove ? { remove: entries } : listing(entries, values);
-        const { put, removed } = await postPatiently(listPath(list), body, work.signal);
+        const { put, removed } = await postWithRetry(listPath(list), body, work.signal);
         total += put + removed;
       });
-      changed(
-        `${plural(total, "entry", "entries")} ${values.remove ? "taken off" : "put on"} ${list}.${remark}`,
+      onChanged(
+        `${plural(total, "entry", "entries")} ${values.remove ? "removed from" : "added to"} ${list}.${remark}`,
       );
     },
   };

@@ -1,17 +1,17 @@
-// The login page. It leads on to the page that was asked for, if that is one of the console's.
+// The login page. After login it redirects to the `next` parameter, provided that is a console URL.
 
+import { field } from "./dialog.js";
 import { h } from "./dom.js";
 import { plural } from "./format.js";
 import { Failure } from "./http.js";
+import { PageController } from "./page_controller.js";
 import { logIn, needsLogin, session } from "./session.js";
-import { field } from "./work_dialog.js";
-import { WorkPage } from "./work_page.js";
 
 export function login(element, url, open) {
-  const asked = url.searchParams.get("next") ?? "";
-  const next = /^\/console\/(?!login)/.test(asked) && !asked.includes("..") ? asked : "/console/";
+  const requested = url.searchParams.get("next") ?? "";
+  const next = /^\/console\/(?!login)/.test(requested) && !requested.includes("..") ? requested : "/console/";
   if (!needsLogin()) return open(next);
-  const page = new WorkPage(element, "Log in", () => view(page, next));
+  const page = new PageController(element, "Log in", () => view(page, next));
   page.on("submit", ({ target: form }) =>
     page.attempt(async () => {
       const { user, password } = form.elements;
@@ -20,35 +20,35 @@ export function login(element, url, open) {
       } catch (failure) {
         password.value = "";
         password.focus();
-        throw inOwnWords(failure);
+        throw toLoginError(failure);
       }
       open(next);
     }),
   );
-  page.hasRead(null);
+  page.onLoaded(null);
   element.querySelector("input").focus();
   return page.stop;
 }
 
-function inOwnWords(failure) {
+function toLoginError(failure) {
   const texts = {
-    login_refused: "The name or the password is wrong",
-    too_many_attempts: `There were too many attempts: wait ${plural(Math.ceil(failure.retryMs / 1000), "second")}`,
+    login_refused: "Incorrect username or password",
+    too_many_attempts: `Too many attempts. Try again in ${plural(Math.ceil(failure.retryMs / 1000), "second")}`,
   };
-  const text = failure.kind === "lost" ? failure.message : texts[failure.code];
-  return text ? new Failure("refused", text) : failure;
+  const text = failure.kind === "unreachable" ? failure.message : texts[failure.code];
+  return text ? new Failure("rejected", text) : failure;
 }
 
 function view(page, next) {
-  const other = { href: `/api/v1/session/oidc?${new URLSearchParams({ next })}` };
+  const ssoLink = { href: `/api/v1/session/oidc?${new URLSearchParams({ next })}` };
   return h(
     "form.fields.login",
     h("h1", "Log in to Tollgate"),
-    field("Name", "user", { required: true, autocomplete: "username", autocapitalize: "none" }),
+    field("Username", "user", { required: true, autocomplete: "username", autocapitalize: "none" }),
     field("Password", "password", { required: true, type: "password", autocomplete: "current-password" }),
     page.messages(),
     h("button.primary", "Log in"),
-    session().single_sign_on && h("a.other", other, "Log in with single sign-on"),
-    h("p.quiet", "If you have forgotten your password, an administrator can set a new one."),
+    session().single_sign_on && h("a.other", ssoLink, "Log in with single sign-on"),
+    h("p.quiet", "Forgot your password? Ask an administrator to reset it."),
   );
 }

@@ -1,22 +1,22 @@
-// The frame around the pages: which address is which page, links without a new load, and keys.
+// The application shell: client-side routing, the header and keyboard shortcuts.
 
+import { LOADING_AFTER_MS, loading, notice } from "./components.js";
 import { h, patch } from "./dom.js";
 import { ZONE } from "./format.js";
-import { Failure, ask, decisions, summary } from "./http.js";
+import { Failure, decisions, loadWithRetry, summary } from "./http.js";
 import { idOf, login } from "./links.js";
 import * as pages from "./pages.js";
-import { LOADING_AFTER_MS, loading, notice } from "./parts.js";
-import { may, needsLogin, readSession, session } from "./session.js";
+import { hasPermission, needsLogin, readSession, session } from "./session.js";
 
 const main = document.getElementById("page");
 const field = document.querySelector("header input");
 const keys = document.getElementById("keys");
-let shown = null;
+let currentPath = null;
 let stop = () => {};
 
-const isAllowed = ({ needs }) => needs.length === 0 || needs.some(may);
+const isAllowed = ({ needs }) => needs.length === 0 || needs.some(hasPermission);
 
-/** The first page of those who may not see the live one. */
+/** Returns the landing page for users who cannot access the live page. */
 const firstAllowed = () => Object.keys(pages.PAGES).find((name) => isAllowed(pages.PAGES[name]));
 
 function show(url) {
@@ -27,66 +27,62 @@ function show(url) {
   const page = pages.PAGES[name];
   if (needsLogin() && name !== "login") return open(login(url), true);
   if (name === "live" && !isAllowed(page)) return open(pages.addressOf(firstAllowed()), true);
-  document.title = [idOf(url), page?.title ?? "Not here", "Tollgate"].filter(Boolean).join(" · ");
-  frame(name);
-  // Another filter of the same page keeps its place, and the keyboard's.
-  if (shown !== url.pathname) {
+  document.title = [idOf(url), page?.title ?? "Page not found", "Tollgate"].filter(Boolean).join(" · ");
+  renderHeader(name);
+  // Preserve the scroll position and focus when only the query string changes.
+  if (currentPath !== url.pathname) {
     main.replaceChildren();
-    if (shown !== null) main.focus({ preventScroll: true });
+    if (currentPath !== null) main.focus({ preventScroll: true });
     scrollTo(0, 0);
-    shown = url.pathname;
+    currentPath = url.pathname;
   }
-  if (!page) nowhere(main, url);
+  if (!page) notFound(main, url);
   else if (!isAllowed(page)) forbidden(page);
-  else begin(name, url);
+  else mount(name, url);
 }
 
-async function begin(name, url) {
-  let isLeft = false;
-  stop = () => (isLeft = true);
+async function mount(name, url) {
+  let hasNavigated = false;
+  stop = () => (hasNavigated = true);
   const page = await pages.load(name).catch(() => null);
-  if (isLeft) return;
-  if (!page) return unloaded(name, url);
+  if (hasNavigated) return;
+  if (!page) return loadFailed(name, url);
   const stopPage = page(main, url, (address) => open(address, true)) ?? (() => {});
-  // A page may lead on to another one at once.
-  if (isLeft) stopPage();
+  // The page may have redirected during initialization.
+  if (hasNavigated) stopPage();
   else stop = stopPage;
 }
 
-/** Browsers remember a module that they could not load, so only a new load of all helps. */
-function unloaded(name, url) {
-  const again = h("a", { href: url.href }, "Load the page again");
-  const failure = new Failure("lost", "This node does not answer");
-  patch(main, h("h1", pages.PAGES[name].title), notice(failure, null), h("p", again));
+/** Offers a full reload after a page module fails to load, because browsers cache failed imports. */
+function loadFailed(name, url) {
+  const reloadLink = h("a", { href: url.href }, "Reload the page");
+  const failure = new Failure("unreachable", "Cannot reach this node");
+  patch(main, h("h1", pages.PAGES[name].title), notice(failure, null), h("p", reloadLink));
 }
 
-/** What stands around every page: the pages that one may see, and who one is. */
-function frame(here) {
+/** Renders the navigation tabs that the user can access, and the account link. */
+function renderHeader(current) {
   const tab = ([name, page]) =>
-    h("a", { href: pages.addressOf(name), "aria-current": name === here && "page" }, page.tab);
+    h("a", { href: pages.addressOf(name), "aria-current": name === current && "page" }, page.tab);
   const tabs = Object.entries(pages.PAGES).filter(([, page]) => page.tab && isAllowed(page));
   patch(document.querySelector("header nav"), tabs.map(tab));
   document.querySelector("header nav").hidden = tabs.length === 0;
-  document.querySelector('footer [href="/metrics"]').hidden = !may("MONITOR");
-  field.form.hidden = !may("DECISIONS");
+  document.querySelector('footer [href="/metrics"]').hidden = !hasPermission("MONITOR");
+  field.form.hidden = !hasPermission("DECISIONS");
   const { user, roles, login_required } = session();
   const account = h("a", { href: "/console/account" }, user, " ", h("span.hint", `(${roles.join(", ")})`));
-  const isOpen = !login_required && h("a.open", { href: "/console/admin" }, "No password yet: set one");
-  patch(document.getElementById("who"), user ? account : isOpen);
+  const setupLink = !login_required && h("a.open", { href: "/console/admin" }, "Set up authentication");
+  patch(document.getElementById("who"), user ? account : setupLink);
 }
 
 function forbidden({ title, needs }) {
-  const failure = new Failure("forbidden", `this page needs ${needs.join(" or ")}`);
+  const failure = new Failure("forbidden", `this page requires ${needs.join(" or ")}`);
   patch(main, h("h1", title), notice(failure, null));
 }
 
-function nowhere(page, url) {
-  const home = h("a", { href: "/console/" }, "The live page");
-  patch(
-    page,
-    h("h1", "There is no such page."),
-    h("p", url.pathname, " leads nowhere. ", home, " is always there."),
-  );
+function notFound(page, url) {
+  const home = h("a", { href: "/console/" }, "Go to the Live page");
+  patch(page, h("h1", "Page not found"), h("p", url.pathname, " does not exist. ", home, "."));
 }
 
 function open(address, isInPlace = false) {
@@ -95,16 +91,16 @@ function open(address, isInPlace = false) {
   show(url);
 }
 
-/** Where a form leads, without the fields that are empty. */
+/** Returns a form's target URL, omitting empty fields. */
 function addressOf(form) {
-  const given = [...new FormData(form)].filter(([, value]) => value !== "");
-  return `${form.getAttribute("action")}?${new URLSearchParams(given)}`;
+  const provided = [...new FormData(form)].filter(([, value]) => value !== "");
+  return `${form.getAttribute("action")}?${new URLSearchParams(provided)}`;
 }
 
 document.addEventListener("click", (event) => {
   const link = event.target.closest("a[href]");
   const hasModifier = event.ctrlKey || event.metaKey || event.shiftKey || event.altKey;
-  // A link of a drawing has an address of another type.
+  // Read the attribute, because the `href` property of an SVG link is not a string.
   const address = link?.getAttribute("href");
   if (!address?.startsWith("/console/") || hasModifier || event.defaultPrevented) return;
   event.preventDefault();
@@ -115,7 +111,7 @@ document.addEventListener("submit", (event) => {
   const { target: form } = event;
   if (form.method === "dialog") return;
   event.preventDefault();
-  // A form that leads nowhere is its page's own matter.
+  // Forms without an action are handled by their page.
   if (!form.hasAttribute("action")) return;
   open(addressOf(form));
   if (form.contains(field)) field.value = "";
@@ -126,24 +122,24 @@ document.addEventListener("change", ({ target }) => {
   if (form) open(addressOf(form));
 });
 
-/** Moves among the rows of a page: to the next one, to the one before, or to the first. */
+/** Moves focus by `step` rows, or to the first row if none has focus. */
 function move(step) {
   const rows = [...main.querySelectorAll("[data-row]")];
-  const place = rows.indexOf(document.activeElement);
-  rows[place < 0 ? 0 : Math.min(Math.max(place + step, 0), rows.length - 1)]?.focus();
+  const index = rows.indexOf(document.activeElement);
+  rows[index < 0 ? 0 : Math.min(Math.max(index + step, 0), rows.length - 1)]?.focus();
 }
 
 document.addEventListener("keydown", (event) => {
   const { target, key } = event;
   if (key === "Escape" && target === field) field.blur();
-  // A dialog keeps the keyboard for a moment after it was closed.
+  // Match only open dialogs, because a dialog keeps focus briefly after it closes.
   const isTyping = target.closest("input, select, textarea, dialog[open]");
   if (isTyping || event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey) return;
   if (key === "j") move(1);
   else if (key === "k") move(-1);
   else if (key === "l") open("/console/");
   else {
-    // Whatever has a key says so itself.
+    // Elements declare all other shortcuts with `aria-keyshortcuts`.
     const owner = document.querySelector(`[aria-keyshortcuts="${CSS.escape(key)}"]`);
     if (!owner) return;
     if (owner === field) field.focus();
@@ -154,28 +150,33 @@ document.addEventListener("keydown", (event) => {
 
 document.getElementById("show-keys").addEventListener("click", () => keys.showModal());
 addEventListener("popstate", () => show(new URL(location.href)));
-document.getElementById("zone").textContent = `Times are those of ${ZONE}`;
+document.getElementById("zone").textContent = `Times in ${ZONE}`;
 const suggest = async () => (await import("./find.js")).suggest(document.getElementById("names"));
 field.addEventListener("focus", suggest, { once: true });
 
-/** Asks who is there, and then shows what the address says. */
-function enter() {
-  const waiting = (what) => patch(main, h("h1", "Tollgate"), what);
-  const timer = setTimeout(() => waiting(loading()), LOADING_AFTER_MS);
+/** Loads the session, then shows the page for the current URL. */
+function initialize() {
+  const showStatus = (content) => patch(main, h("h1", "Tollgate"), content);
+  const timer = setTimeout(() => showStatus(loading()), LOADING_AFTER_MS);
   const read = async () => {
     await readSession();
-    return isNewcomer();
+    return needsQuickstart();
   };
-  ask(
+  loadWithRetry(
     () => read().finally(() => clearTimeout(timer)),
     (isNew) => (isNew ? open(pages.addressOf("start"), true) : show(new URL(location.href))),
-    (failure) => waiting(notice(failure, null)),
+    (failure) => showStatus(notice(failure, null)),
   );
 }
 
-/** Whoever comes to a node that has decided nothing gets the first minute, not an empty page. */
-async function isNewcomer() {
-  if (location.pathname !== "/console/" || location.search || !may("DECISIONS") || !may("ALLPROC"))
+/** Returns whether to open the quickstart because the live page would be empty. */
+async function needsQuickstart() {
+  if (
+    location.pathname !== "/console/" ||
+    location.search ||
+    !hasPermission("DECISIONS") ||
+    !hasPermission("ALLPROC")
+  )
     return false;
   if ((await summary().catch(() => null))?.decisions_total !== 0) return false;
   return (await decisions({ limit: 1 }).catch(() => null))?.decisions.length === 0;
@@ -183,7 +184,7 @@ async function isNewcomer() {
 
 addEventListener("login-required", async () => {
   await readSession().catch(() => {});
-  const here = new URL(location.href);
-  if (session() && needsLogin() && pages.nameOf(here) !== "login") show(here);
+  const current = new URL(location.href);
+  if (session() && needsLogin() && pages.nameOf(current) !== "login") show(current);
 });
-enter();
+initialize();

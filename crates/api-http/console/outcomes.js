@@ -1,30 +1,30 @@
-// What an action means. Policies name their actions as they like, `REJECT`, `BLOCK`, `DECLINE`; the server
-// says with each decision which of four outcomes its action is, and the console remembers it.
+// Maps actions to outcomes. Policies choose their own action names, such as `DECLINE`. Each decision reports
+// which of the four outcomes its action has, and this module caches that mapping.
 
 import { h } from "./dom.js";
 
-const MARKS = { accept: "✓", review: "◷", reject: "✕", block: "⊘" };
-const known = new Map();
+const ICONS = { accept: "✓", review: "◷", reject: "✕", block: "⊘" };
+const outcomesByAction = new Map();
 
-export const isRefusal = (outcome) => outcome === "reject" || outcome === "block";
+export const isDecline = (outcome) => outcome === "reject" || outcome === "block";
 
-export function remember(decisions) {
-  for (const { action, outcome } of decisions) known.set(action, outcome);
+export function cacheOutcomes(decisions) {
+  for (const { action, outcome } of decisions) outcomesByAction.set(action, outcome);
 }
 
-export const outcomeOf = (action) => known.get(action);
-export const actions = () => [...known.keys()].sort();
+export const outcomeOf = (action) => outcomesByAction.get(action);
+export const actions = () => [...outcomesByAction.keys()].sort();
 
-/** An action as it is shown everywhere: a mark, a word, a colour. */
+/** Renders an action with the icon and color of its outcome. */
 export function badge(action, outcome = outcomeOf(action)) {
-  const mark = MARKS[outcome];
+  const mark = ICONS[outcome];
   return h("span.badge", { class: outcome }, mark && h("span", { "aria-hidden": "true" }, mark), action);
 }
 
-/** The server tells -1 where too little was known for a score. */
+/** The score that the server reports when too few rules could be evaluated. */
 export const NO_SCORE = -1;
 export const isScore = (score) => score !== null && score !== NO_SCORE;
 export const scoreText = (score) => (score === NO_SCORE ? "no score" : score);
 
-/** What speaks for a decision: its reasons, without those of rules that have lost. */
+/** Returns the reasons that support a decision, excluding those of overridden rules. */
 export const groundsOf = ({ grounds, reasons }) => grounds ?? reasons ?? [];

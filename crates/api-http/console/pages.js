@@ -1,29 +1,29 @@
-// Which address is which page, and who may see it. A page is loaded when it is first opened: `NAME.js`,
-// which exports `NAME(element, url, open)`. That shows the page in the element, and returns how to stop it.
+// The route table. Each page is loaded on demand from `NAME.js`, which exports `NAME(element, url, open)`.
+// That function renders into the element and returns a cleanup function.
 
-const WORK = ["rules.css"];
-const NODE = [...WORK, "node.css"];
+const RULES_STYLES = ["rules.css"];
+const NODE_STYLES = [...RULES_STYLES, "node.css"];
 
 /**
- * `needs` are permissions of which one is enough; `tab` is the page's name in the navigation, if it is
- * there; `styles` are style sheets that only some pages need.
+ * Pages by route name. The user must have at least one permission in `needs`. `tab` is the optional
+ * navigation label, and `styles` lists additional style sheets.
  */
 export const PAGES = {
   __proto__: null,
   live: { title: "Live", tab: "Live", needs: ["DECISIONS"] },
-  review: { title: "Review", tab: "Review", needs: ["REVIEW"], styles: WORK },
-  rules: { title: "Rules", tab: "Rules", needs: ["RULES"], styles: WORK },
-  lists: { title: "Lists and tags", tab: "Lists", needs: ["REVIEW"], styles: WORK },
-  streams: { title: "Streams and exports", tab: "Streams", needs: ["STREAMREAD"], styles: NODE },
-  sql: { title: "SQL", tab: "SQL", needs: ["SQLREAD"], styles: NODE },
-  cluster: { title: "Cluster", tab: "Cluster", needs: ["MONITOR"], styles: NODE },
-  admin: { title: "Admin", tab: "Admin", needs: ["ADMIN", "AUDIT"], styles: NODE },
-  start: { title: "First minute", tab: "Try it", needs: ["ALLPROC"], styles: NODE },
-  find: { title: "Find", needs: ["DECISIONS"] },
-  why: { title: "Why", needs: ["DECISIONS"] },
-  about: { title: "History", needs: ["DECISIONS"], styles: NODE },
-  account: { title: "Your account", needs: [], styles: NODE },
-  login: { title: "Log in", needs: [], styles: NODE },
+  review: { title: "Review", tab: "Review", needs: ["REVIEW"], styles: RULES_STYLES },
+  rules: { title: "Rules", tab: "Rules", needs: ["RULES"], styles: RULES_STYLES },
+  lists: { title: "Lists and tags", tab: "Lists", needs: ["REVIEW"], styles: RULES_STYLES },
+  streams: { title: "Streams and exports", tab: "Streams", needs: ["STREAMREAD"], styles: NODE_STYLES },
+  sql: { title: "SQL", tab: "SQL", needs: ["SQLREAD"], styles: NODE_STYLES },
+  cluster: { title: "Cluster", tab: "Cluster", needs: ["MONITOR"], styles: NODE_STYLES },
+  admin: { title: "Admin", tab: "Admin", needs: ["ADMIN", "AUDIT"], styles: NODE_STYLES },
+  start: { title: "Quickstart", tab: "Try it", needs: ["ALLPROC"], styles: NODE_STYLES },
+  find: { title: "Search", needs: ["DECISIONS"] },
+  why: { title: "Decision", needs: ["DECISIONS"] },
+  about: { title: "History", needs: ["DECISIONS"], styles: NODE_STYLES },
+  account: { title: "Your account", needs: [], styles: NODE_STYLES },
+  login: { title: "Log in", needs: [], styles: NODE_STYLES },
 };
 
 export const nameOf = (url) => url.pathname.split("/")[2] || "live";
@@ -40,7 +40,7 @@ function sheet(file) {
     link.addEventListener("load", resolve);
     link.addEventListener("error", () => {
       sheets.delete(file);
-      reject(new Error(`${file} was not loaded`));
+      reject(new Error(`failed to load ${file}`));
     });
     document.head.append(link);
   };
@@ -48,7 +48,7 @@ function sheet(file) {
   return sheets.get(file);
 }
 
-/** The function that shows a page, once its files are here. */
+/** Loads a page's module and style sheets, and returns its entry function. */
 export async function load(name) {
   const { styles = [] } = PAGES[name];
   const [module] = await Promise.all([import(`./${name}.js`), ...styles.map(sheet)]);

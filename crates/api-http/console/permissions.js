@@ -1,25 +1,26 @@
-// Permissions and passwords as the pages about users speak of them. docs/operations/security.md has the whole of it.
+// Permission descriptions and password fields for the admin and account pages. See
+// docs/operations/security.md.
 
+import { field } from "./dialog.js";
 import { Failure } from "./http.js";
-import { field } from "./work_dialog.js";
 
-export const MEANINGS = {
-  ADMIN: "everything, also users, roles and tables",
-  ALLPROC: "call procedures, and ask policies for decisions",
-  DEFAULTPROC: "write and read rows by the procedures of tables",
-  DEFAULTPROCREAD: "read rows by their keys",
-  SQL: "read and change rows by SQL",
-  SQLREAD: "read rows by SQL",
-  MONITOR: "see how nodes and exports are",
-  OPERATE: "take snapshots, and change the leader and the members",
-  DECISIONS: "see decisions, and why they were made",
-  REVIEW: "work on reviews, lists, penalties and tags",
-  RULES: "change, test and deploy rules",
-  STREAMREAD: "read streams and topics",
-  STREAMWRITE: "write to topics",
-  PERSONAL: "see personal columns without a mask",
-  AUDIT: "read the audit trail",
-  BACKUP: "take backups",
+export const PERMISSION_DESCRIPTIONS = {
+  ADMIN: "Full access, including users, roles and tables",
+  ALLPROC: "Call stored procedures and request decisions",
+  DEFAULTPROC: "Read and write rows with default procedures",
+  DEFAULTPROCREAD: "Read rows by primary key",
+  SQL: "Read and write rows with SQL",
+  SQLREAD: "Read rows with SQL",
+  MONITOR: "View node and export status",
+  OPERATE: "Take snapshots, transfer leadership and change membership",
+  DECISIONS: "View decisions and their explanations",
+  REVIEW: "Manage reviews, lists, penalties and tags",
+  RULES: "Edit, test and deploy rules",
+  STREAMREAD: "Read streams and topics",
+  STREAMWRITE: "Write to topics",
+  PERSONAL: "View personal columns unmasked",
+  AUDIT: "Read the audit log",
+  BACKUP: "Take backups",
 };
 
 const PASSWORD_LENGTH_MIN = 12;
@@ -32,13 +33,13 @@ export function newPassword() {
     autocomplete: "new-password",
   };
   return [
-    field(`New password, ${PASSWORD_LENGTH_MIN} characters or more`, "password", attributes),
-    field("The same again", "again", attributes),
+    field(`New password (at least ${PASSWORD_LENGTH_MIN} characters)`, "password", attributes),
+    field("Confirm password", "again", attributes),
   ];
 }
 
-/** The password of those two fields. */
-export function samePassword({ password, again }) {
-  if (password !== again) throw new Failure("refused", "The two passwords differ");
+/** Returns the new password. Throws a `Failure` if the confirmation does not match. */
+export function confirmedPassword({ password, again }) {
+  if (password !== again) throw new Failure("rejected", "Passwords do not match");
   return password;
 }

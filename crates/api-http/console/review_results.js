@@ -1,111 +1,112 @@
-// What reviewers decided, counted against the rules that had held it: which rules waste their time, and why.
+// Completed reviews, with verdicts grouped by matched rule to show which rules cause false positives.
 
-import { address, casework, fromNow, fullName, policyPath } from "./casework.js";
+import { casework, consoleUrl, fromNow, fullName, policyPath } from "./casework.js";
+import { section } from "./components.js";
 import { h } from "./dom.js";
 import { clock, count, percent, plural, time } from "./format.js";
 import { get } from "./http.js";
 import * as links from "./links.js";
-import { section } from "./parts.js";
+import { PageController, dropdown, joined, money, wideTable } from "./page_controller.js";
 import { nameOf } from "./review_case.js";
 import { REASONS, reasonOf, verdicts } from "./review_verdict.js";
-import { WorkPage, choice, joined, money, wideTable } from "./work_page.js";
 
-/** The server tells about so many reviews at a time. */
-export const PAGE = 100;
+/** The server's page size for reviews. */
+export const PAGE_SIZE = 100;
 const READ_MAX = 2000;
 const LATEST_SHOWN = 50;
 const PERIODS = [
-  ["1d", "the last day"],
-  ["1h", "the last hour"],
-  ["7d", "the last week"],
+  ["1d", "last 24 hours"],
+  ["1h", "last hour"],
+  ["7d", "last 7 days"],
 ];
 
-/** The queue that an address names, or else the first. */
+/** Returns the named queue, or the first queue if no name is given. */
 export function queueOf({ queues }, name) {
   return name ? queues.find((queue) => fullName(queue) === name) : queues[0];
 }
 
 export const queueChoice = ({ queues }, queue) =>
   queues.length > 1 &&
-  choice(
+  dropdown(
     "Queue",
     "queue",
     queues.map(fullName).map((name) => [name, name]),
     fullName(queue),
   );
 
-export function noQueue({ queues }, name, ...frame) {
-  const how = ["A policy gets one with ", h("code", "[review]"), " and ", h("code", "a_day = 200")];
-  const first = h("a", { href: address(["review"]) }, "Show those that there are");
+export function noQueue({ queues }, name, ...header) {
+  const hint = [
+    "To create one, add ",
+    h("code", "[review]"),
+    " to a policy and set its daily capacity, such as ",
+    h("code", "a_day = 200"),
+  ];
+  const first = h("a", { href: consoleUrl(["review"]) }, "Show available queues");
   return queues.length > 0
-    ? [h("h1", `There is no queue ${name}.`), frame, h("p", first, ".")]
-    : [
-        h("h1", "No policy has a review queue."),
-        frame,
-        h("p.empty", how, ", the reviews that there are people for."),
-      ];
+    ? [h("h1", `Queue ${name} not found`), header, h("p", first, ".")]
+    : [h("h1", "No review queues defined"), header, h("p.empty", hint, ".")];
 }
 
 export function results(element, url, views) {
   const { queue: name, since } = Object.fromEntries(url.searchParams);
-  const period = PERIODS.find(([length]) => length === since) ?? PERIODS[0];
+  const period = PERIODS.find(([duration]) => duration === since) ?? PERIODS[0];
   let state;
-  const page = new WorkPage(element, "Review", () =>
+  const page = new PageController(element, "Review", () =>
     state.queue ? view(page, state, period, views) : noQueue(state.declared, name, views()),
   );
   page.read(
     () => read(name, period[0]),
-    (answer) => (state = answer),
+    (response) => (state = response),
   );
   return page.stop;
 }
 
-async function read(name, length) {
+async function read(name, duration) {
   const [declared] = await Promise.all([casework(), verdicts.send()]);
   const [queue, reviews] = [queueOf(declared, name), []];
   while (queue && reviews.length < READ_MAX) {
-    const after = reviews.at(-1)?.at ?? fromNow(`-${length}`);
+    const after = reviews.at(-1)?.at ?? fromNow(`-${duration}`);
     const more = await get(policyPath(queue, "reviews"), { state: "closed", after });
     reviews.push(...more.reviews);
-    if (more.reviews.length < PAGE) break;
+    if (more.reviews.length < PAGE_SIZE) break;
   }
   return { declared, queue, reviews };
 }
 
-function view(page, { declared, queue, reviews }, [length, words], views) {
+function view(page, { declared, queue, reviews }, [duration, periodLabel], views) {
   const isFraud = ({ verdict }) => queue.fraud.some((label) => label.toLowerCase() === verdict.toLowerCase());
   const frauds = reviews.filter(isFraud).length;
-  const sentence = `${plural(reviews.length, "review")} decided: ${count(frauds)} fraud, ${count(reviews.length - frauds)} genuine.`;
-  const filters = [queueChoice(declared, queue), choice("Held in", "since", PERIODS, length)];
-  const columns = ["Rule", ">Held", ">Fraud", ">Genuine", ...REASONS.map((reason) => `>${reason}`)];
+  const headline = `${plural(reviews.length, "completed review")}: ${count(frauds)} fraud, ${count(reviews.length - frauds)} genuine`;
+  const filters = [queueChoice(declared, queue), dropdown("Period", "since", PERIODS, duration)];
+  const columns = ["Rule", ">Reviews", ">Fraud", ">Genuine", ...REASONS.map((reason) => `>${reason}`)];
   return [
     h(
       "div.title",
-      h("h1", reviews.length > 0 ? sentence : `No review of ${words} is decided.`),
+      h("h1", reviews.length > 0 ? headline : `No completed reviews from the ${periodLabel}`),
       h("p.as-of", `as of ${clock(page.readAt)}`),
     ),
     views(),
     page.messages(
       reviews.length >= READ_MAX &&
-        h("p.notice", `These are only the first ${count(reviews.length)} of ${words}.`),
+        h("p.notice", `Showing only the first ${count(reviews.length)} reviews from the ${periodLabel}.`),
     ),
     h(
       "div.buttons",
       { "data-key": "filters" },
-      h("form.filters", { action: address(["review", "decided"]), "data-filters": true }, filters),
+      h("form.filters", { action: consoleUrl(["review", "decided"]), "data-filters": true }, filters),
     ),
     reviews.length > 0 && [
       section(
         "by-rule",
-        "By the rules that hit",
+        "Verdicts by rule",
         wideTable("Verdicts by rule", columns, byRule(reviews, isFraud)),
       ),
-      section("latest", "The latest", latest(queue, reviews.slice(-LATEST_SHOWN).reverse(), isFraud)),
+      section("latest", "Recent verdicts", latest(queue, reviews.slice(-LATEST_SHOWN).reverse(), isFraud)),
     ],
   ];
 }
 
-/** The rule with the most false alarms comes first. */
+/** Renders one row per rule, with the most false positives first. */
 function byRule(reviews, isFraud) {
   const names = new Set(reviews.flatMap((review) => review.decision?.rules ?? []));
   const rules = [...names].map((name) => {
@@ -140,12 +141,12 @@ function latest(queue, reviews, isFraud) {
     );
   const columns = [
     "Event",
-    "Held",
-    `>Money${queue.money ? ` (${queue.money})` : ""}`,
+    "Created",
+    `>Amount${queue.money ? ` (${queue.money})` : ""}`,
     "Rules",
     "Verdict",
-    "By",
+    "Reviewer",
     "Note",
   ];
-  return wideTable("The latest verdicts", columns, reviews.map(line));
+  return wideTable("Recent verdicts", columns, reviews.map(line));
 }

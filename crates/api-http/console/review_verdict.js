@@ -1,12 +1,12 @@
-// A verdict on its way to the server. A closed review is never opened again, since its label may have revoked
-// rewards and set off rules; so a verdict waits here for some seconds, in which it can be undone.
+// Delays each verdict for a few seconds so that it can be undone. The server cannot reopen a closed review,
+// because its label may already have revoked rewards or triggered rules.
 
-import { listPath, policyPath, postSurely } from "./casework.js";
+import { listPath, policyPath, postKeepalive } from "./casework.js";
 import { Failure } from "./http.js";
 
 const UNDO_MS = 10_000;
 
-/** Why rules held what was genuine. A note begins with one of them, and so they can be counted. */
+/** Reasons for a false positive. They are stored as a prefix of the review's note and parsed back. */
 export const REASONS = [
   "Customer confirmed it",
   "Usual for this customer",
@@ -22,23 +22,23 @@ class Verdicts {
   #sending = new Set();
   #all = Promise.resolve();
 
-  /** The one that can still be undone: `{ queue, review, reviewer, verdict, note, listing, sendsAt }`. */
+  /** The verdict that can still be undone: `{ queue, review, reviewer, verdict, note, listing, sendsAt }`. */
   waiting = null;
 
-  /** The verdicts that the server did not take, each with its `failure`. */
-  refused = [];
+  /** Verdicts that could not be saved, each with its `failure`. */
+  failed = [];
 
-  /** It is called when the server has answered one. */
-  answered = () => {};
+  /** Callback that receives the review ID after a verdict is saved or fails. */
+  onResponse = () => {};
 
-  /** The verdict before can't be undone any more. */
+  /** Queues a verdict and sends the previous one immediately. */
   add(verdict) {
     this.send();
     this.waiting = { ...verdict, sendsAt: Date.now() + UNDO_MS };
     this.#timer = setTimeout(() => this.send(), UNDO_MS);
   }
 
-  /** Gives the waiting one back, which is then not sent. */
+  /** Cancels the pending verdict and returns it. */
   undo() {
     const { waiting } = this;
     clearTimeout(this.#timer);
@@ -50,7 +50,7 @@ class Verdicts {
     return this.waiting?.review.id === id || this.#sending.has(id);
   }
 
-  /** Sends the one that waits, and is done when the server has answered all. */
+  /** Sends the pending verdict. The returned promise resolves when all in-flight verdicts have completed. */
   send() {
     const sent = this.undo();
     if (sent) this.#all = Promise.all([this.#all, this.#deliver(sent)]);
@@ -60,19 +60,19 @@ class Verdicts {
   async #deliver(sent) {
     const { queue, review, reviewer, verdict, note, listing } = sent;
     this.#sending.add(review.id);
-    this.refused = this.refused.filter((other) => other.review.id !== review.id);
+    this.failed = this.failed.filter((other) => other.review.id !== review.id);
     const closing = { id: review.id, state: "closed", reviewer, verdict, note };
-    // Both leave at once, for the window may be closing.
+    // Start both requests together, because the tab may be closing.
     const requests = [
-      postSurely(policyPath(queue, "reviews"), closing),
-      listing && postSurely(listPath(listing.list), listing.body),
+      postKeepalive(policyPath(queue, "reviews"), closing),
+      listing && postKeepalive(listPath(listing.list), listing.body),
     ];
-    for (const [place, { reason: failure }] of (await Promise.allSettled(requests)).entries()) {
-      if (failure instanceof Failure) this.refused.push({ ...sent, failure, isListing: place === 1 });
+    for (const [index, { reason: failure }] of (await Promise.allSettled(requests)).entries()) {
+      if (failure instanceof Failure) this.failed.push({ ...sent, failure, isListing: index === 1 });
       else if (failure) throw failure;
     }
     this.#sending.delete(review.id);
-    this.answered(review.id);
+    this.onResponse(review.id);
   }
 }
 

@@ -1,43 +1,43 @@
-// Somebody's changes to a pack before they are deployed. The window keeps them, so that they outlast a new
-// load and a login that has expired. It never knows: what the files mean.
+// A user's undeployed changes to a pack. Drafts are kept in session storage, so they survive a reload or an
+// expired login.
 
 import { userName } from "./session.js";
 
 export class Draft {
   #key;
-  #inForce;
+  #active;
 
-  /** The ruleset that was in force when the first change was made. */
+  /** The ruleset that was active when the first change was made. */
   base;
 
-  /** The texts that differ, by the names of their files; null takes a file out. */
+  /** Contents of the changed files, by name. Null marks a deleted file. */
   #changes;
 
-  /** `pack` is the one in force, as the server tells it. */
+  /** Restores the user's draft of `pack`, which is the active pack as returned by the server. */
   constructor(pack) {
     this.#key = `tollgate.draft.${pack.pack}.${userName() ?? ""}`;
-    this.#inForce = pack;
-    const kept = JSON.parse(sessionStorage.getItem(this.#key));
-    this.#changes = new Map(kept?.changes.filter(([name, text]) => text !== this.#textInForce(name)));
-    this.base = this.isEmpty ? pack.ruleset : kept.base;
+    this.#active = pack;
+    const stored = JSON.parse(sessionStorage.getItem(this.#key));
+    this.#changes = new Map(stored?.changes.filter(([name, text]) => text !== this.#activeText(name)));
+    this.base = this.isEmpty ? pack.ruleset : stored.base;
   }
 
-  #textInForce(name) {
-    return Object.hasOwn(this.#inForce.files, name) ? this.#inForce.files[name] : null;
+  #activeText(name) {
+    return Object.hasOwn(this.#active.files, name) ? this.#active.files[name] : null;
   }
 
   get isEmpty() {
     return this.#changes.size === 0;
   }
 
-  /** Somebody else has deployed since it was begun. */
-  get isBehind() {
-    return !this.isEmpty && this.base !== this.#inForce.ruleset;
+  /** Whether another ruleset has been deployed since the draft was started. */
+  get isStale() {
+    return !this.isEmpty && this.base !== this.#active.ruleset;
   }
 
-  /** All files of the pack as they would be. */
+  /** All files of the pack, with the changes applied. */
   get files() {
-    const all = new Map([...Object.entries(this.#inForce.files), ...this.#changes]);
+    const all = new Map([...Object.entries(this.#active.files), ...this.#changes]);
     return Object.fromEntries([...all].filter(([, text]) => text !== null));
   }
 
@@ -46,22 +46,22 @@ export class Draft {
   }
 
   set(name, text) {
-    if (this.isEmpty) this.base = this.#inForce.ruleset;
-    if (text === this.#textInForce(name)) this.#changes.delete(name);
+    if (this.isEmpty) this.base = this.#active.ruleset;
+    if (text === this.#activeText(name)) this.#changes.delete(name);
     else this.#changes.set(name, text);
-    this.#keep();
+    this.#save();
   }
 
-  /** Makes these the files of the draft, and no others. */
+  /** Replaces the draft's entire file set. */
   replace(files) {
     this.discard();
-    for (const name of Object.keys({ ...this.#inForce.files, ...files })) this.set(name, files[name] ?? null);
+    for (const name of Object.keys({ ...this.#active.files, ...files })) this.set(name, files[name] ?? null);
   }
 
-  /** Its author has seen what is in force now, and goes on. */
+  /** Makes the active ruleset the draft's base, without merging any files. */
   catchUp() {
-    this.base = this.#inForce.ruleset;
-    this.#keep();
+    this.base = this.#active.ruleset;
+    this.#save();
   }
 
   discard() {
@@ -69,7 +69,7 @@ export class Draft {
     this.catchUp();
   }
 
-  #keep() {
+  #save() {
     if (this.isEmpty) sessionStorage.removeItem(this.#key);
     else sessionStorage.setItem(this.#key, JSON.stringify({ base: this.base, changes: [...this.#changes] }));
   }

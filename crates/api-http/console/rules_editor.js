@@ -1,41 +1,49 @@
-// The files of a pack in an editor. The server checks them while somebody types; what it finds is marked at
-// its place, on lines that lie behind the text and break like it.
+// The pack editor. The server validates the files as the user types. Errors and warnings are highlighted in a
+// layer behind the text area that wraps its lines identically.
 
-import { address, packPath } from "./casework.js";
+import { consoleUrl, packPath } from "./casework.js";
+import { notice, section } from "./components.js";
+import { dialog, field } from "./dialog.js";
 import { h } from "./dom.js";
 import { plural } from "./format.js";
-import { Failure, ask, post } from "./http.js";
-import { notice, section } from "./parts.js";
-import { deployment, shadow } from "./rules_change.js";
+import { Failure, loadWithRetry, post } from "./http.js";
+import { PageController, button, command, tabs } from "./page_controller.js";
+import { Backtest } from "./rules_backtest.js";
+import { deployment, shadow } from "./rules_deploy.js";
 import { Draft } from "./rules_draft.js";
-import { differences, frame, inForce, pending, readPack, shadowEnd, short } from "./rules_pack.js";
-import { Backtest } from "./rules_trial.js";
+import {
+  activeHeadline,
+  differences,
+  packHeader,
+  pending,
+  readPack,
+  shortId,
+  stopShadowDialog,
+} from "./rules_pack.js";
 import { userName } from "./session.js";
-import { dialog, field } from "./work_dialog.js";
-import { WorkPage, button, command, tabs } from "./work_page.js";
 
-/** A check compiles the whole pack, so it waits for a pause in the typing. */
-const PAUSE_MS = 300;
+/** Debounce delay for validation, which compiles the whole pack. */
+const DEBOUNCE_MS = 300;
 
-/** What outlasts the opening of another file: `{ path, user, pack, draft, check, backtest }`. */
-let work = null;
+/** Editor state that survives switching files: `{ path, user, pack, draft, check, backtest }`. */
+let editorState = null;
 
 export class Editor {
   #page;
   #name;
-  #wanted;
+  #params;
   #open;
   #timer;
   #stopChecking = () => {};
   #checkFailure = null;
 
   constructor(element, url, open, name) {
-    [this.#name, this.#open, this.#wanted] = [name, open, Object.fromEntries(url.searchParams)];
+    [this.#name, this.#open, this.#params] = [name, open, Object.fromEntries(url.searchParams)];
     const [path, user] = [url.pathname, userName()];
-    if (work?.path !== path || work.user !== user)
-      work = { path, user, pack: null, check: null, backtest: new Backtest() };
-    this.#page = new WorkPage(element, `The rules of ${name}`, () => this.#view(), this.#actions());
-    work.backtest.attach(this.#page);
+    if (editorState?.path !== path || editorState.user !== user)
+      editorState = { path, user, pack: null, check: null, backtest: new Backtest() };
+    this.#page = new PageController(element, `Rules for ${name}`, () => this.#view(), this.#actions());
+    editorState.backtest.attach(this.#page);
     this.#page.on(
       "input",
       ({ target }) => target.matches("textarea") && this.#set(target.name, target.value),
@@ -45,140 +53,140 @@ export class Editor {
       ({ key, target }) =>
         key === "Escape" && target.matches("textarea") && target.closest(".editor").focus(),
     );
-    if (!work.pack) {
+    if (!editorState.pack) {
       this.#refresh();
       return;
     }
-    this.#page.hasRead(null, work.readAt);
-    this.#goToPlace();
-    if (!work.check?.isCurrent) this.#check();
+    this.#page.onLoaded(null, editorState.readAt);
+    this.#moveCursor();
+    if (!editorState.check?.isCurrent) this.#check();
   }
 
   stop = () => {
     clearTimeout(this.#timer);
     this.#stopChecking();
     this.#page.stop();
-    if (location.pathname !== work.path) work = null;
+    if (location.pathname !== editorState.path) editorState = null;
   };
 
   #refresh() {
     this.#page.read(
       () => readPack(this.#name),
       (pack) => {
-        Object.assign(work, { pack, draft: pack && new Draft(pack), readAt: Date.now() });
+        Object.assign(editorState, { pack, draft: pack && new Draft(pack), readAt: Date.now() });
         if (!pack) return;
         this.#check();
-        queueMicrotask(() => this.#goToPlace());
+        queueMicrotask(() => this.#moveCursor());
       },
     );
   }
 
   #set(file, text) {
-    work.draft.set(file, text);
-    this.#check(PAUSE_MS);
+    editorState.draft.set(file, text);
+    this.#check(DEBOUNCE_MS);
     this.#page.show();
   }
 
   #check(pauseMs = 0) {
     clearTimeout(this.#timer);
     this.#stopChecking();
-    if (work.check) work.check.isCurrent = false;
+    if (editorState.check) editorState.check.isCurrent = false;
     const read = async () => {
-      const { files } = work.draft;
+      const { files } = editorState.draft;
       const [check, diff] = await Promise.all(
-        ["check", "diff"].map((what) => post(packPath(this.#name, what), { files })),
+        ["check", "diff"].map((endpoint) => post(packPath(this.#name, endpoint), { files })),
       );
       return { ...check, ...diff, files, isCurrent: true };
     };
     const show = (check, failure) => {
-      [work.check, this.#checkFailure] = [check, failure];
+      [editorState.check, this.#checkFailure] = [check, failure];
       this.#page.show();
     };
     this.#timer = setTimeout(() => {
-      this.#stopChecking = ask(
+      this.#stopChecking = loadWithRetry(
         read,
         (check) => show(check, null),
-        (failure) => show(work.check, failure),
+        (failure) => show(editorState.check, failure),
       );
     }, pauseMs);
   }
 
-  /** The files and their ruleset, if they are checked as they are and have no error. */
+  /** The draft's files and ruleset, or null unless the current contents have passed validation. */
   get #candidate() {
-    const { check } = work;
+    const { check } = editorState;
     return check?.isCurrent && !check.findings.some((finding) => finding.is_error) ? check : null;
   }
 
-  /** The file that the address names, or that has the rule which it names; else the first with rules. */
+  /** The file selected by the `file` or `rule` URL parameter. Defaults to the first policy file. */
   get #file() {
-    const { files } = work.draft;
+    const { files } = editorState.draft;
     const names = Object.keys(files).sort();
-    const hasRule = (name) => this.#wanted.rule && lineOfRule(files[name], this.#wanted.rule) > 0;
-    const decides = (name) => /^\[event\]/m.test(files[name]);
+    const hasRule = (name) => this.#params.rule && lineOfRule(files[name], this.#params.rule) > 0;
+    const isPolicy = (name) => /^\[event\]/m.test(files[name]);
     return (
-      names.find((name) => name === this.#wanted.file) ??
+      names.find((name) => name === this.#params.file) ??
       names.find(hasRule) ??
-      names.find(decides) ??
+      names.find(isPolicy) ??
       names[0]
     );
   }
 
-  #goToPlace() {
+  #moveCursor() {
     const text = document.querySelector(".editor textarea");
-    const { rule, column = 1, line = text && rule && lineOfRule(text.value, rule) } = this.#wanted;
+    const { rule, column = 1, line = text && rule && lineOfRule(text.value, rule) } = this.#params;
     if (!text || !(line > 0) || this.#page.signal.aborted) return;
     const lines = text.value.split("\n").slice(0, line);
-    const start = lines.slice(0, -1).reduce((sum, one) => sum + one.length + 1, 0);
+    const start = lines.slice(0, -1).reduce((sum, item) => sum + item.length + 1, 0);
     const at = start + [...lines.at(-1)].slice(0, column - 1).join("").length;
     text.setSelectionRange(at, at);
     text.focus({ preventScroll: true });
     document.querySelector(".editor .lines").children[lines.length - 1]?.scrollIntoView({ block: "center" });
-    this.#wanted = { file: this.#file };
+    this.#params = { file: this.#file };
   }
 
-  #address(place) {
-    return address(["rules", this.#name], place);
+  #address(params) {
+    return consoleUrl(["rules", this.#name], params);
   }
 
   #actions() {
-    const changed = (text) => {
-      this.#page.say(text);
+    const onChanged = (text) => {
+      this.#page.notify(text);
       this.#refresh();
     };
-    const edited = (file) => {
-      if (work.check) work.check.isCurrent = false;
+    const onEdited = (file) => {
+      if (editorState.check) editorState.check.isCurrent = false;
       this.#open(this.#address({ file }));
     };
     return {
       edit: () => document.querySelector(".editor textarea")?.focus(),
-      backtest: () => work.backtest.run(this.#name, this.#candidate),
-      stopBacktest: () => work.backtest.stop(),
-      shadow: () => dialog(this.#page, shadow(work.pack, this.#candidate, changed)),
-      endShadow: () => dialog(this.#page, shadowEnd(work.pack, changed)),
-      deploy: () => dialog(this.#page, deployment(work.pack, this.#candidate, changed)),
-      catchUp: () => work.draft.catchUp(),
+      backtest: () => editorState.backtest.run(this.#name, this.#candidate),
+      stopBacktest: () => editorState.backtest.stop(),
+      shadow: () => dialog(this.#page, shadow(editorState.pack, this.#candidate, onChanged)),
+      endShadow: () => dialog(this.#page, stopShadowDialog(editorState.pack, onChanged)),
+      deploy: () => dialog(this.#page, deployment(editorState.pack, this.#candidate, onChanged)),
+      catchUp: () => editorState.draft.catchUp(),
       discard: () =>
         dialog(
           this.#page,
-          discarding(work.draft, () => edited(this.#file)),
+          discardDialog(editorState.draft, () => onEdited(this.#file)),
         ),
-      add: () => dialog(this.#page, newFile(work.draft, edited)),
-      remove: () => dialog(this.#page, removal(work.draft, this.#file, edited)),
-      download: () => download(this.#file, work.draft.files[this.#file]),
+      add: () => dialog(this.#page, newFile(editorState.draft, onEdited)),
+      remove: () => dialog(this.#page, removeDialog(editorState.draft, this.#file, onEdited)),
+      download: () => download(this.#file, editorState.draft.files[this.#file]),
     };
   }
 
   #view() {
-    const { pack, draft, backtest } = work;
-    if (!pack) return frame(this.#page, null);
-    const behind = h(
+    const { pack, draft, backtest } = editorState;
+    if (!pack) return packHeader(this.#page, null);
+    const staleNotice = h(
       "p.notice",
-      h("strong", `Your draft began with ruleset ${short(draft.base)}, which was replaced since.`),
-      " Look at the changes: your files would undo what others did to them.",
-      button("Go on with my draft", "catchUp"),
+      h("strong", `Your draft is based on ruleset ${shortId(draft.base)}, which is no longer active.`),
+      " Review the changes: deploying it could overwrite someone else's edits.",
+      button("Keep my draft", "catchUp"),
     );
     return [
-      frame(this.#page, pack, "", inForce(pack), pending(pack), draft.isBehind && behind),
+      packHeader(this.#page, pack, "", activeHeadline(pack), pending(pack), draft.isStale && staleNotice),
       h(
         "div.workbench",
         { "data-key": "files" },
@@ -190,10 +198,10 @@ export class Editor {
   }
 
   #files() {
-    const [{ draft, check }, file] = [work, this.#file];
+    const [{ draft, check }, file] = [editorState, this.#file];
     const findings = (name) => check?.findings.filter((finding) => finding.file === name) ?? [];
     const mark = (name) =>
-      findings(name).some((one) => one.is_error) ? " (error)" : draft.hasChanged(name) && " (changed)";
+      findings(name).some((item) => item.is_error) ? " (error)" : draft.hasChanged(name) && " (changed)";
     const names = Object.keys(draft.files).sort();
     const text = draft.files[file];
     const attributes = {
@@ -203,9 +211,9 @@ export class Editor {
       spellcheck: "false",
       autocapitalize: "off",
     };
-    const shown = document.querySelector(".editor textarea");
-    // A text that somebody has typed in no longer follows the document.
-    if (shown?.name === file && shown.value !== text.replaceAll("\r\n", "\n")) shown.value = text;
+    const visible = document.querySelector(".editor textarea");
+    // After user input, a text area's value no longer follows its child text.
+    if (visible?.name === file && visible.value !== text.replaceAll("\r\n", "\n")) visible.value = text;
     return h(
       "section.files",
       { "aria-label": "Files" },
@@ -222,15 +230,15 @@ export class Editor {
         "div.buttons",
         button("Edit", "edit", { key: "e" }),
         button("New file…", "add"),
-        names.length > 1 && button("Remove this file…", "remove"),
+        names.length > 1 && button("Remove file…", "remove"),
         button("Download", "download"),
-        h("p.quiet", h("kbd", "Esc"), " leaves the text. This window keeps the draft."),
+        h("p.quiet", h("kbd", "Esc"), " leaves the editor. Your draft is saved in this browser tab."),
       ),
     );
   }
 
   #findings() {
-    const { check } = work;
+    const { check } = editorState;
     const finding = ({ file, line, column, is_error, message }) =>
       h(
         "li",
@@ -239,12 +247,12 @@ export class Editor {
         h("a", { href: this.#address({ file, line, column }), "data-row": true }, `${file}, line ${line}`),
         h(
           "p",
-          message.split("`").map((part, place) => (place % 2 ? h("code", part) : part)),
+          message.split("`").map((part, index) => (index % 2 ? h("code", part) : part)),
         ),
       );
     return section(
       "check",
-      "Check",
+      "Validation",
       h("p", { id: "check-state", role: "status" }, stateOf(check, this.#checkFailure)),
       notice(this.#checkFailure, null),
       check?.findings.length > 0 && h("ul.findings", check.findings.map(finding)),
@@ -252,8 +260,8 @@ export class Editor {
   }
 
   #changes() {
-    const { pack, draft, check } = work;
-    const isDisabled = !this.#candidate || draft.isBehind;
+    const { pack, draft, check } = editorState;
+    const isDisabled = !this.#candidate || draft.isStale;
     const deploy = { key: "d", isPrimary: true, isDisabled, command: command(["deploy", pack.pack]) };
     const mayDeploy = !draft.isEmpty || pack.guards.some(({ demoted }) => demoted);
     const costs = (check?.costs ?? []).map(({ rules, reads }) =>
@@ -262,47 +270,47 @@ export class Editor {
     return [
       section(
         "changes",
-        draft.isEmpty ? "Changes" : "Your changes, not deployed",
+        draft.isEmpty ? "Changes" : "Undeployed changes",
         draft.isEmpty
-          ? h("p.empty", "None: these are the files in force.")
+          ? h("p.empty", "No changes from the active ruleset.")
           : check && differences(check.differences),
         mayDeploy &&
           h(
             "div.buttons",
-            button(pack.four_eyes ? "Ask for approval…" : "Deploy…", "deploy", deploy),
+            button(pack.four_eyes ? "Request approval…" : "Deploy…", "deploy", deploy),
             !draft.isEmpty &&
               button("Shadow…", "shadow", { key: "s", isDisabled, command: command(["shadow", pack.pack]) }),
             !draft.isEmpty && button("Discard…", "discard"),
           ),
       ),
       costs.length > 0 &&
-        section("costs", "What the rules read", h("ul", { tabindex: 0, "aria-label": "Costs" }, costs)),
+        section("costs", "Data read by rules", h("ul", { tabindex: 0, "aria-label": "Costs" }, costs)),
     ];
   }
 }
 
 function stateOf(check, failure) {
-  if (failure) return "These files are not checked.";
-  if (!check?.isCurrent) return "Checking …";
+  if (failure) return "Validation could not be run.";
+  if (!check?.isCurrent) return "Validating…";
   const errors = check.findings.filter((finding) => finding.is_error).length;
   const warnings = check.findings.length - errors;
   const rest = warnings > 0 ? `, ${plural(warnings, "warning")}` : "";
   return errors > 0
     ? `${plural(errors, "error")}${rest}.`
-    : `No error${rest}. This is ruleset ${short(check.ruleset)}.`;
+    : `No errors${rest}. Ruleset ${shortId(check.ruleset)}.`;
 }
 
 function lineOfRule(text, rule) {
   return text.split("\n").findIndex((line) => /^\s*name\s*=\s*["'](\w+)["']/.exec(line)?.[1] === rule) + 1;
 }
 
-/** What lies behind the text: the numbers of its lines, and a mark under the word at which a finding is. */
+/** Renders the layer behind the text area: line numbers, and underlines for errors and warnings. */
 function lines(text, findings) {
   const byLine = new Map(
     findings.toSorted((a, b) => a.is_error - b.is_error).map((finding) => [finding.line, finding]),
   );
-  const line = (content, place) => {
-    const finding = byLine.get(place + 1);
+  const line = (content, index) => {
+    const finding = byLine.get(index + 1);
     if (!finding) return h("div", content);
     const start = [...content].slice(0, finding.column - 1).join("");
     const [word] = /^(\w+|.|)/u.exec(content.slice(start.length));
@@ -318,46 +326,45 @@ function download(name, text) {
   URL.revokeObjectURL(href);
 }
 
-function discarding(draft, edited) {
-  const act = () => {
+function discardDialog(draft, onEdited) {
+  const onSubmit = () => {
     draft.discard();
-    edited();
+    onEdited();
   };
   return {
     title: "Discard your changes",
-    text: "The files are then those in force again.",
+    text: "All files revert to the active ruleset.",
     submit: "Discard",
-    isSigned: false,
-    act,
+    needsAuthor: false,
+    onSubmit,
   };
 }
 
-function newFile(draft, edited) {
+function newFile(draft, onEdited) {
   return {
-    title: "A new file",
-    text: "A policy ends in .toml, a decision table in .csv.",
+    title: "New file",
+    text: "Use .toml for a policy or .csv for a decision table.",
     fields: field("Name", "name", { required: true, pattern: "[\\w\\-]+\\.(toml|csv|sql)" }),
     submit: "Add",
-    isSigned: false,
-    act({ name }) {
-      if (Object.hasOwn(draft.files, name))
-        throw new Failure("refused", `The pack has a file ${name} already`);
+    needsAuthor: false,
+    onSubmit({ name }) {
+      if (Object.hasOwn(draft.files, name)) throw new Failure("rejected", `File ${name} already exists`);
       draft.set(name, "");
-      edited(name);
+      onEdited(name);
     },
   };
 }
 
-function removal(draft, name, edited) {
-  const act = () => {
+function removeDialog(draft, name, onEdited) {
+  const onSubmit = () => {
     draft.set(name, null);
-    edited();
+    onEdited();
   };
   return {
     title: `Remove ${name}`,
-    text: "It leaves your draft now, and the pack when that is deployed.",
+    text: "The file is removed from your draft. The active pack is unchanged until you deploy.",
     submit: "Remove",
-    isSigned: false,
-    act,
+    needsAuthor: false,
+    onSubmit,
   };
 }

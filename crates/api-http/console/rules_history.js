@@ -1,34 +1,35 @@
-// Who did what with the rules of a pack, and one version beside the one in force: to approve it, or to go back.
+// A pack's deployment history, and the page that compares a ruleset with the active one for approval or
+// rollback.
 
-import { address, packPath } from "./casework.js";
+import { consoleUrl, packPath } from "./casework.js";
+import { section } from "./components.js";
+import { dialog } from "./dialog.js";
 import { h } from "./dom.js";
-import { moment, number, time } from "./format.js";
+import { dateTime, number, time } from "./format.js";
 import { get, post } from "./http.js";
 import * as links from "./links.js";
-import { section } from "./parts.js";
-import { approval, approvalCommand, rollback } from "./rules_change.js";
+import { PageController, button, command, wideTable } from "./page_controller.js";
+import { Backtest } from "./rules_backtest.js";
+import { approval, approvalCommand, rollback } from "./rules_deploy.js";
 import { Draft } from "./rules_draft.js";
 import {
+  activeHeadline,
   byAuthor,
   differences,
-  frame,
-  inForce,
+  isActivation,
+  packHeader,
   pending,
-  putsInForce,
   readPack,
-  shadowEnd,
-  short,
+  shortId,
+  stopShadowDialog,
   versionLink,
 } from "./rules_pack.js";
-import { Backtest } from "./rules_trial.js";
 import { userName } from "./session.js";
-import { dialog } from "./work_dialog.js";
-import { WorkPage, button, command, wideTable } from "./work_page.js";
 
-const goBack = (pack, ruleset) =>
-  button("Go back to it…", "rollback", {
+const rollbackButton = (pack, ruleset) =>
+  button("Roll back…", "rollback", {
     value: ruleset,
-    name: `Go back to it: ${short(ruleset)}`,
+    name: `Roll back to ${shortId(ruleset)}`,
     command: command(["rollback", pack.pack], { to: ruleset }),
   });
 
@@ -37,19 +38,23 @@ export function history(element, name) {
   const refresh = () =>
     page.read(
       () => readPack(name),
-      (answer) => (pack = answer),
+      (response) => (pack = response),
     );
-  const changed = (text) => {
-    page.say(text);
+  const onChanged = (text) => {
+    page.notify(text);
     refresh();
   };
   const view = () =>
     pack
-      ? [frame(page, pack, "history", inForce(pack), pending(pack)), guards(pack), lines(pack)]
-      : frame(page, null);
-  const page = new WorkPage(element, `The history of ${name}`, view, {
-    rollback: (ruleset) => dialog(page, rollback(pack, ruleset, changed)),
-    endShadow: () => dialog(page, shadowEnd(pack, changed)),
+      ? [
+          packHeader(page, pack, "history", activeHeadline(pack), pending(pack)),
+          guards(pack),
+          historyTable(pack),
+        ]
+      : packHeader(page, null);
+  const page = new PageController(element, `History of ${name}`, view, {
+    rollback: (ruleset) => dialog(page, rollback(pack, ruleset, onChanged)),
+    endShadow: () => dialog(page, stopShadowDialog(pack, onChanged)),
   });
   refresh();
   return page.stop;
@@ -67,36 +72,36 @@ function guards(pack) {
       h("td", time(guarded_until)),
       h("td.number", `${number(expected_percent)}%`),
     );
-  const columns = ["Rule", "Policy", "Until", ">Expected to decline"];
+  const columns = ["Rule", "Policy", "Until", ">Expected decline rate"];
   return (
     watching.length > 0 &&
-    section("guards", "Under a guard", wideTable("Guards", columns, watching.map(line)))
+    section("guards", "Guarded rules", wideTable("Guards", columns, watching.map(line)))
   );
 }
 
-function lines(pack) {
-  const line = (one) =>
+function historyTable(pack) {
+  const line = (item) =>
     h(
       "tr",
-      { "aria-current": one === pack.deployment && "true" },
-      h("th", { scope: "row" }, time(one.at)),
-      h("td", one.kind),
-      h("td", versionLink(pack, one.ruleset)),
-      h("td", one.author ?? "–"),
-      h("td", one.note ?? "–"),
+      { "aria-current": item === pack.deployment && "true" },
+      h("th", { scope: "row" }, time(item.at)),
+      h("td", item.kind),
+      h("td", versionLink(pack, item.ruleset)),
+      h("td", item.author ?? "–"),
+      h("td", item.note ?? "–"),
       h(
         "td.number",
-        one === pack.deployment
-          ? h("span.badge.accept", "in force")
-          : putsInForce(one) && one.ruleset !== pack.ruleset && goBack(pack, one.ruleset),
+        item === pack.deployment
+          ? h("span.badge.accept", "active")
+          : isActivation(item) && item.ruleset !== pack.ruleset && rollbackButton(pack, item.ruleset),
       ),
     );
-  const columns = ["When", "What", "Ruleset", "By", "Why", ">Now"];
+  const columns = ["Time", "Event", "Ruleset", "Author", "Reason", ">Status"];
   const content =
     pack.history.length > 0
       ? wideTable("History", columns, pack.history.toReversed().map(line))
-      : h("p.empty", "These are its first rules.");
-  return section("versions", "Newest first", content);
+      : h("p.empty", "No earlier versions.");
+  return section("versions", "Deployment history", content);
 }
 
 async function readVersion(name, ruleset) {
@@ -109,7 +114,7 @@ async function readVersion(name, ruleset) {
   const { differences } = await post(packPath(name, "diff"), { files: found.files });
   const lines = pack.history.filter((line) => line.ruleset === ruleset);
   const proposals = pack.proposals.filter((line) => line.ruleset === ruleset);
-  return { pack, version: { ...found, differences, lines, proposals, wasInForce: lines.some(putsInForce) } };
+  return { pack, version: { ...found, differences, lines, proposals, wasActive: lines.some(isActivation) } };
 }
 
 export function version(element, open, name, ruleset) {
@@ -118,33 +123,33 @@ export function version(element, open, name, ruleset) {
   const refresh = () =>
     page.read(
       () => readVersion(name, ruleset),
-      (answer) => (state = answer),
+      (response) => (state = response),
     );
-  const changed = (text) => {
-    page.say(text);
+  const onChanged = (text) => {
+    page.notify(text);
     refresh();
   };
   const edit = () => {
     new Draft(state.pack).replace(state.version.files);
-    open(address(["rules", name]));
+    open(consoleUrl(["rules", name]));
   };
-  const replacing = {
+  const replaceDialog = {
     title: "Replace your draft",
-    text: "Your changes so far are lost.",
+    text: "Your current changes will be lost.",
     submit: "Replace",
-    isSigned: false,
-    act: edit,
+    needsAuthor: false,
+    onSubmit: edit,
   };
-  const page = new WorkPage(
+  const page = new PageController(
     element,
-    `Ruleset ${short(ruleset)} of ${name}`,
+    `Ruleset ${shortId(ruleset)} of ${name}`,
     () => versionView(page, state, ruleset, backtest),
     {
       backtest: () => backtest.run(name, state.version),
       stopBacktest: () => backtest.stop(),
-      approve: () => dialog(page, approval(state.pack, state.version, toApprove(state.version), changed)),
-      rollback: () => dialog(page, rollback(state.pack, ruleset, changed)),
-      edit: () => (new Draft(state.pack).isEmpty ? edit() : dialog(page, replacing)),
+      approve: () => dialog(page, approval(state.pack, state.version, toApprove(state.version), onChanged)),
+      rollback: () => dialog(page, rollback(state.pack, ruleset, onChanged)),
+      edit: () => (new Draft(state.pack).isEmpty ? edit() : dialog(page, replaceDialog)),
     },
   );
   backtest.attach(page);
@@ -152,51 +157,51 @@ export function version(element, open, name, ruleset) {
   return page.stop;
 }
 
-/** The latest proposal of somebody else. */
+/** Returns the latest proposal made by another user. */
 const toApprove = ({ proposals }) =>
   proposals.findLast(({ author }) => author.toLowerCase() !== userName()?.toLowerCase());
 
-function standing(pack, { ruleset, lines, proposals: [proposal] }) {
-  const when = (line) => `${moment(new Date(line.at))}${byAuthor(line)}`;
-  const deployed = lines.findLast(putsInForce);
-  if (ruleset === pack.ruleset) return "is in force";
-  if (proposal) return `waits for approval, asked for at ${when(proposal)}`;
-  if (ruleset === pack.shadow) return "is in the shadow";
-  return deployed ? `was put in force at ${when(deployed)}, and replaced since` : "was never in force";
+function statusText(pack, { ruleset, lines, proposals: [proposal] }) {
+  const when = (line) => `${dateTime(new Date(line.at))}${byAuthor(line)}`;
+  const deployed = lines.findLast(isActivation);
+  if (ruleset === pack.ruleset) return "is active";
+  if (proposal) return `is pending approval (requested at ${when(proposal)})`;
+  if (ruleset === pack.shadow) return "is running in shadow mode";
+  return deployed ? `is no longer active (deployed at ${when(deployed)})` : "was never deployed";
 }
 
 function versionView(page, { pack, version }, ruleset, backtest) {
   if (!version) {
-    const why = "The files of a shadow are kept only while it lasts.";
+    const hint = "The files of a shadow ruleset are retained only while it is running.";
     return [
-      frame(page, pack, ruleset, `The files of ruleset ${short(ruleset)} are not kept.`),
-      pack && h("p.empty", why),
+      packHeader(page, pack, ruleset, `Files for ruleset ${shortId(ruleset)} are not available`),
+      pack && h("p.empty", hint),
     ];
   }
-  const title = `${pack.pack}: ruleset ${short(ruleset)} ${standing(pack, version)}.`;
-  const files = h("a", { href: address(["rules", pack.pack]) }, "Show its files");
-  const { proposals, lines, wasInForce } = version;
-  // The rules in force are proposed again to let a demoted one count.
+  const title = `${pack.pack}: ruleset ${shortId(ruleset)} ${statusText(pack, version)}`;
+  const files = h("a", { href: consoleUrl(["rules", pack.pack]) }, "View files");
+  const { proposals, lines, wasActive } = version;
+  // The active ruleset can have a proposal too: that is how demoted rules are reinstated.
   if (ruleset === pack.ruleset && proposals.length === 0)
-    return [frame(page, pack, ruleset, title), h("p", files, ".")];
+    return [packHeader(page, pack, ruleset, title), h("p", files, ".")];
   const proposal = toApprove(version);
   const note = lines.findLast((line) => line.note);
   const approve = proposal && approvalCommand(pack, ruleset, proposal.terms);
   return [
-    frame(page, pack, ruleset, title),
+    packHeader(page, pack, ruleset, title),
     section(
       "changes",
-      `How it differs from ${short(pack.ruleset)}, which is in force`,
-      note && h("p", `${note.author ?? "The note"} says: ${note.note}`),
+      `Changes from the active ruleset (${shortId(pack.ruleset)})`,
+      note && h("p", `${note.author ?? "Note"}: ${note.note}`),
       differences(version.differences),
       h(
         "div.buttons",
         proposal && button("Approve…", "approve", { key: "a", isPrimary: true, command: approve }),
-        proposals.length === 0 && wasInForce && goBack(pack, ruleset),
-        button("Make it my draft", "edit"),
+        proposals.length === 0 && wasActive && rollbackButton(pack, ruleset),
+        button("Edit as draft", "edit"),
         proposals.length > 0 &&
           !proposal &&
-          h("p.quiet", "Somebody else has to approve it: send them this page's address."),
+          h("p.quiet", "Another user must approve this change. Send them a link to this page."),
       ),
     ),
     backtest.view(pack.pack, ruleset),

@@ -1,27 +1,28 @@
-// Who is at the console, and what they may do. Pages ask here only to leave out what would be refused: the
-// server decides. It never knows: a password, or the cookie, which scripts can't read.
+// The current user and their permissions. Pages use these only to hide unavailable controls; the server
+// enforces authorization. The session cookie is not accessible to scripts.
 
 import { get, post, remove } from "./http.js";
 
 const PATH = "/api/v1/session";
 
-let known = null;
+let current = null;
 
-/** What the server last said: `{ user, roles, permissions, login_required, single_sign_on }`, or null. */
-export const session = () => known;
+/** Returns the cached `{ user, roles, permissions, login_required, single_sign_on }`, or null. */
+export const session = () => current;
 
-/** The name of who is logged in; null on a node that asks for no login. */
-export const userName = () => known?.user ?? null;
+/** Returns the name of the logged-in user, or null if there is none. */
+export const userName = () => current?.user ?? null;
 
-export const may = (permission) => ["ADMIN", permission].some((one) => known?.permissions.includes(one));
-export const needsLogin = () => known.login_required && known.user === null;
+export const hasPermission = (permission) =>
+  ["ADMIN", permission].some((item) => current?.permissions.includes(item));
+export const needsLogin = () => current.login_required && current.user === null;
 
 export async function readSession() {
-  known = await get(PATH);
+  current = await get(PATH);
 }
 
 export async function logIn(user, password) {
-  known = await post(PATH, { user, password });
+  current = await post(PATH, { user, password });
 }
 
 export async function logOut() {

@@ -1,25 +1,25 @@
-// SQL by hand: a field that completes names, the result as a table or a file, and what was asked before. An
-// address may bring a statement, but never runs it: anybody can send a link.
+// The SQL editor, with autocompletion, downloads and query history. A URL can prefill a statement but never
+// runs it, because links are untrusted.
 
-import { address } from "./casework.js";
+import { consoleUrl } from "./casework.js";
+import { section } from "./components.js";
 import { h } from "./dom.js";
 import { cell, clock, count, number, plural } from "./format.js";
 import { Failure } from "./http.js";
-import { section } from "./parts.js";
-import { may, userName } from "./session.js";
+import { PageController, button, commandLine, quote, wideTable } from "./page_controller.js";
+import { hasPermission, userName } from "./session.js";
 import { csv, parquet, run, tables } from "./sql_calls.js";
-import { WorkPage, button, commandLine, quote, wideTable } from "./work_page.js";
 
-/** The file has all of them. */
+/** Maximum number of rows displayed. Downloads contain all rows. */
 const ROWS_SHOWN = 500;
 const NAMES_SHOWN = 8;
-const EARLIER_MAX = 10;
+const HISTORY_MAX = 10;
 
-/** Statements may have personal data in them, so they go with the window, and are one user's. */
+/** Returns the history's key. Statements can contain personal data, so it is stored per tab and per user. */
 const storageKey = () => `tollgate.sql.${userName()}`;
-const earlier = () => JSON.parse(sessionStorage.getItem(storageKey()) ?? "[]");
+const recentStatements = () => JSON.parse(sessionStorage.getItem(storageKey()) ?? "[]");
 
-const WORDS =
+const KEYWORDS =
   "SELECT DISTINCT FROM WHERE GROUP ORDER HAVING LIMIT OFFSET BETWEEN COUNT INSERT VALUES UPDATE DELETE";
 
 export function sql(element, url) {
@@ -28,26 +28,26 @@ export function sql(element, url) {
     names: [],
     chosen: 0,
     running: null,
-    answer: null,
+    response: null,
   };
   const editor = () => element.querySelector("textarea");
   const take = (text) => {
     editor().value = text;
     editor().focus();
   };
-  const page = new WorkPage(element, "SQL", () => view(page, state), {
+  const page = new PageController(element, "SQL", () => view(page, state), {
     run: () => execute(page, state, editor().value.trim()),
     cancel: () => state.running?.abort(),
     take,
     complete: (name) => complete(editor(), state, name),
-    csv: (place) => download(new Blob([csv(state.answer.results[place])], { type: "text/csv" }), "csv"),
-    parquet: async () => download(await parquet(state.answer.text, page.signal), "parquet"),
+    csv: (index) => download(new Blob([csv(state.response.results[index])], { type: "text/csv" }), "csv"),
+    parquet: async () => download(await parquet(state.response.text, page.signal), "parquet"),
   });
   page.on("input", () => {
-    Object.assign(state, { names: namesFor(editor(), state.tables), chosen: 0 });
+    Object.assign(state, { names: completions(editor(), state.tables), chosen: 0 });
     page.show();
   });
-  page.on("keydown", (event) => event.target === editor() && pressed(event, page, state));
+  page.on("keydown", (event) => event.target === editor() && onKeyDown(event, page, state));
   page.read(tables, (found) => {
     state.tables = found;
     queueMicrotask(() => editor().focus());
@@ -56,7 +56,7 @@ export function sql(element, url) {
   return page.stop;
 }
 
-function pressed(event, page, state) {
+function onKeyDown(event, page, state) {
   const { key, target: editor } = event;
   const { names, chosen } = state;
   if (key === "Enter" && (event.ctrlKey || event.metaKey))
@@ -67,7 +67,7 @@ function pressed(event, page, state) {
   else if (key === "ArrowUp") state.chosen = (chosen + names.length - 1) % names.length;
   else if (key === "Escape") state.names = [];
   else {
-    // The names were those for the place at which the cursor was.
+    // Suggestions apply only to the previous cursor position.
     if (["ArrowLeft", "ArrowRight", "Home", "End"].includes(key)) state.names = [];
     return page.show();
   }
@@ -78,16 +78,19 @@ function pressed(event, page, state) {
 const beforeCursor = (editor) => editor.value.slice(0, editor.selectionStart);
 const wordOf = (editor) => /\w*$/.exec(beforeCursor(editor).slice(-200))[0];
 
-/** Tables where one has to come; elsewhere the columns of the tables that are named, or else of all. */
-function namesFor(editor, known) {
+/**
+ * Returns completions: tables where a table name is expected, otherwise keywords and columns. Columns are
+ * limited to the tables in the statement, if it names any.
+ */
+function completions(editor, schema) {
   const word = wordOf(editor).toUpperCase();
   const wantsTable = /\b(from|into|update|table)\s+\w*$/i.test(beforeCursor(editor).slice(-200));
-  const named = (editor.value.toUpperCase().match(/\w+/g) ?? []).filter((name) => known.has(name));
-  const columns = (named.length > 0 ? named : [...known.keys()]).flatMap((table) => known.get(table));
+  const named = (editor.value.toUpperCase().match(/\w+/g) ?? []).filter((name) => schema.has(name));
+  const columns = (named.length > 0 ? named : [...schema.keys()]).flatMap((table) => schema.get(table));
   const lower = (name) => name.toLowerCase();
   const all = wantsTable
-    ? [...known.keys()].map(lower)
-    : [...columns.map(({ name }) => lower(name)), ...WORDS.split(" ")];
+    ? [...schema.keys()].map(lower)
+    : [...columns.map(({ name }) => lower(name)), ...KEYWORDS.split(" ")];
   if ((word === "" && !wantsTable) || all.some((name) => name.toUpperCase() === word)) return [];
   return [...new Set(all)].filter((name) => name.toUpperCase().startsWith(word)).slice(0, NAMES_SHOWN);
 }
@@ -101,18 +104,18 @@ function complete(editor, state, name) {
 async function execute(page, state, text) {
   if (state.running || !text) return;
   const [running, start] = [new AbortController(), performance.now()];
-  Object.assign(state, { running, answer: null, names: [] });
+  Object.assign(state, { running, response: null, names: [] });
   sessionStorage.setItem(
     storageKey(),
-    JSON.stringify([...new Set([text, ...earlier()])].slice(0, EARLIER_MAX)),
+    JSON.stringify([...new Set([text, ...recentStatements()])].slice(0, HISTORY_MAX)),
   );
   page.show();
   try {
     const results = await run(text, running.signal);
-    state.answer = { text, results, ms: performance.now() - start, at: Date.now() };
+    state.response = { text, results, ms: performance.now() - start, at: Date.now() };
     if (results.some((result) => result.changed_schema)) page.read(tables, (found) => (state.tables = found));
   } catch (failure) {
-    throw running.signal.aborted ? new Failure("lost", "You have stopped waiting") : failure;
+    throw running.signal.aborted ? new Failure("unreachable", "Stopped waiting for the statement") : failure;
   } finally {
     state.running = null;
   }
@@ -125,7 +128,7 @@ function download(file, extension) {
 }
 
 function view(page, state) {
-  const { first, names, chosen, running, answer } = state;
+  const { first, names, chosen, running, response } = state;
   const editor = {
     rows: 6,
     spellcheck: "false",
@@ -133,7 +136,7 @@ function view(page, state) {
     "aria-label": "Statement",
     "aria-describedby": "names-for",
   };
-  const name = (text, place) =>
+  const name = (text, index) =>
     h(
       "button",
       {
@@ -141,15 +144,13 @@ function view(page, state) {
         tabindex: -1,
         "data-action": "complete",
         "data-value": text,
-        "aria-current": place === chosen && "true",
+        "aria-current": index === chosen && "true",
       },
       text,
     );
-  const limits = may("SQL")
-    ? "Changes are durable at once."
-    : "You may only read.";
+  const limits = hasPermission("SQL") ? "Changes are committed immediately." : "You have read-only access.";
   return [
-    h("h1", sentence(state)),
+    h("h1", headline(state)),
     h(
       "div.columns",
       h(
@@ -161,32 +162,32 @@ function view(page, state) {
           h(
             "p.names",
             { id: "names-for", "aria-live": "polite" },
-            names.length > 0 ? ["Tab completes: ", names.map(name)] : limits,
+            names.length > 0 ? ["Press Tab to complete: ", names.map(name)] : limits,
           ),
           h(
             "div.buttons",
             button(running ? "Stop waiting" : "Run", running ? "cancel" : "run", { isPrimary: !running }),
             h("span.quiet", h("kbd", "Ctrl"), " ", h("kbd", "Enter")),
-            answer && commandLine(`tollgate sql ${quote(answer.text)}`),
+            response && commandLine(`tollgate sql ${quote(response.text)}`),
           ),
         ),
         page.messages(),
-        answer?.results.map((result, place) => resultOf(result, place, answer)),
+        response?.results.map((result, index) => resultOf(result, index, response)),
       ),
-      h("div.stack", history(), catalogue(state.tables)),
+      h("div.stack", history(), catalog(state.tables)),
     ),
   ];
 }
 
-function sentence({ running, answer, tables }) {
-  if (running) return "The statement runs …";
-  if (!answer) return `Ask ${plural(tables.size, "table")} in SQL.`;
-  const said = ({ rows, changed_rows, changed_schema }) =>
+function headline({ running, response, tables }) {
+  if (running) return "Running…";
+  if (!response) return `SQL editor (${plural(tables.size, "table")})`;
+  const describe = ({ rows, changed_rows, changed_schema }) =>
     changed_schema ? "Done" : rows ? plural(rows.length, "row") : `${plural(changed_rows, "row")} changed`;
-  return `${answer.results.map(said).join(", ") || "Done"}, in ${number(answer.ms)} ms.`;
+  return `${response.results.map(describe).join(", ") || "Done"} in ${number(response.ms)} ms`;
 }
 
-function resultOf(result, place, { at, results, text }) {
+function resultOf(result, index, { at, results, text }) {
   const { columns, rows } = result;
   if (!rows) return null;
   const line = (row) =>
@@ -197,8 +198,8 @@ function resultOf(result, place, { at, results, text }) {
       ),
     );
   const names = columns.map(({ name, isNumber }) => `${isNumber ? ">" : ""}${name.toLowerCase() || "value"}`);
-  const title = results.length > 1 ? `Result ${place + 1}` : "Result";
-  const link = h("a", { href: address(["sql"], { query: text }) }, "Link to this statement");
+  const title = results.length > 1 ? `Result ${index + 1}` : "Result";
+  const link = h("a", { href: consoleUrl(["sql"], { query: text }) }, "Link to this statement");
   return h(
     "section.result",
     { "aria-label": title },
@@ -207,31 +208,37 @@ function resultOf(result, place, { at, results, text }) {
       h("h2", title),
       h("span.quiet", `as of ${clock(at)}`),
       link,
-      button("Download CSV", "csv", { value: place }),
+      button("Download CSV", "csv", { value: index }),
       results.length === 1 && button("Download Parquet", "parquet"),
     ),
     rows.length > 0
       ? wideTable(`Rows of ${title.toLowerCase()}`, names, rows.slice(0, ROWS_SHOWN).map(line))
-      : h("p.empty", "No row is like that."),
+      : h("p.empty", "No rows returned."),
     rows.length > ROWS_SHOWN &&
-      h("p.hint", `The first ${ROWS_SHOWN} of ${count(rows.length)} rows are shown; the file has all.`),
+      h(
+        "p.hint",
+        `Showing ${ROWS_SHOWN} of ${count(rows.length)} rows. Download the result to see them all.`,
+      ),
   );
 }
 
 function history() {
   const line = (text) => h("li", button(text, "take", { value: text }));
-  return earlier().length > 0 && section("earlier", "Asked before", h("ul.picks", earlier().map(line)));
+  return (
+    recentStatements().length > 0 &&
+    section("earlier", "Query history", h("ul.picks", recentStatements().map(line)))
+  );
 }
 
-function catalogue(tables) {
+function catalog(tables) {
   const line = ([table, columns]) => {
     const name = table.toLowerCase();
     const all = columns.map((column) => column.name.toLowerCase()).join(", ");
     return h("li", button(name, "take", { value: `SELECT * FROM ${name} LIMIT 100` }), h("p.quiet", all));
   };
   return section(
-    "catalogue",
+    "catalog",
     "Tables",
-    tables.size > 0 ? h("ul.picks", [...tables].map(line)) : h("p.empty", "There is none yet."),
+    tables.size > 0 ? h("ul.picks", [...tables].map(line)) : h("p.empty", "No tables yet."),
   );
 }

@@ -1,20 +1,23 @@
-// SQL by `POST /api/v1/sql`, and the catalogue by VoltDB's JSON interface.
+// Runs SQL through `POST /api/v1/sql`, reads the catalog through the VoltDB JSON API, and formats CSV.
 
-import { Failure, exactly, request } from "./http.js";
+import { Failure, parseJson, request } from "./http.js";
 
 const SUCCESS = 1;
 const NUMBERS = ["TINYINT", "SMALLINT", "INTEGER", "BIGINT", "FLOAT", "DECIMAL"];
 
-/** The conventions are those of `tollgate sql`, whose command the page shows. Only `signal` ends the waiting. */
-function ask(format, statements, signal) {
+/** Posts SQL with the same conventions as `tollgate sql`. There is no timeout; abort `signal` to stop. */
+function postSql(format, statements, signal) {
   const body = JSON.stringify({ ...statements, conventions: "voltdb" });
   const headers = { "Content-Type": "application/json" };
   return request(`/api/v1/sql?format=${format}`, { method: "POST", headers, body, signal });
 }
 
-/** For each query `{ columns: [{ name, isNumber, isTime }], rows }`, for each change `{ changed_rows }`. */
+/**
+ * Runs the statements. Returns `{ columns: [{ name, isNumber, isTime }], rows }` for each query and `{
+ * changed_rows }` for each write.
+ */
 export async function run(sql, signal) {
-  const { results } = await exactly(await ask("json", { sql }, signal));
+  const { results } = await parseJson(await postSql("json", { sql }, signal));
   const column = ({ name, type }) => ({
     name,
     isNumber: NUMBERS.includes(type),
@@ -23,28 +26,28 @@ export async function run(sql, signal) {
   return results.map((result) => ({ ...result, columns: result.columns?.map(column) }));
 }
 
-/** Runs a query again, and never a change. */
+/** Reruns a query in read-only mode and returns the result as a Parquet blob. */
 export async function parquet(sql, signal) {
-  const response = await ask("parquet", { sql, read_only: true }, signal);
-  return response.blob().catch(() => Promise.reject(new Failure("lost", "This node does not answer")));
+  const response = await postSql("parquet", { sql, read_only: true }, signal);
+  return response.blob().catch(() => Promise.reject(new Failure("unreachable", "Cannot reach this node")));
 }
 
-/** The columns of each table, view and stream, `{ name, type }`, by its name. */
+/** Returns a map from each table, view and stream name to its `{ name, type }` columns. */
 export async function tables() {
   const body = new URLSearchParams({ Procedure: "@SystemCatalog", Parameters: '["COLUMNS"]' });
-  const answer = await exactly(await request("/api/1.0/", { method: "POST", body }));
-  if (answer.status !== SUCCESS)
-    throw new Failure("refused", (answer.statusstring ?? "It failed").replace(/\.$/, ""));
-  const [{ schema: columns, data: rows }] = answer.results;
-  const place = (wanted) => columns.findIndex(({ name }) => name === wanted);
-  const [table, name, type] = ["TABLE_NAME", "COLUMN_NAME", "TYPE_NAME"].map(place);
+  const response = await parseJson(await request("/api/1.0/", { method: "POST", body }));
+  if (response.status !== SUCCESS)
+    throw new Failure("rejected", (response.statusstring ?? "Could not load the catalog").replace(/\.$/, ""));
+  const [{ schema: columns, data: rows }] = response.results;
+  const columnIndex = (columnName) => columns.findIndex(({ name }) => name === columnName);
+  const [table, name, type] = ["TABLE_NAME", "COLUMN_NAME", "TYPE_NAME"].map(columnIndex);
   const all = new Map();
   for (const row of rows)
     all.set(row[table], [...(all.get(row[table]) ?? []), { name: row[name], type: row[type] }]);
   return all;
 }
 
-/** A spreadsheet would run a text that begins like a formula, and anybody may have written these texts. */
+/** Formats a CSV cell. Strings that look like formulas get a leading `'` to prevent CSV injection. */
 function cell(value, { isTime, isNumber }) {
   if (value === null) return "";
   if (isNumber) return String(value);
@@ -61,6 +64,6 @@ function timeText(us) {
 }
 
 export function csv({ columns, rows }) {
-  const line = (row) => row.map((value, place) => cell(value, columns[place])).join(",");
+  const line = (row) => row.map((value, index) => cell(value, columns[index])).join(",");
   return `${[columns.map(({ name }) => cell(name, {})).join(","), ...rows.map(line)].join("\r\n")}\r\n`;
 }

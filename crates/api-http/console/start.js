@@ -1,120 +1,124 @@
-// The first minute: have something decided, see why it was decided so, and take the call along.
+// The quickstart page: send an event, see the decision, and copy the equivalent client code.
 
-import { address } from "./casework.js";
+import { consoleUrl } from "./casework.js";
+import { copy, section } from "./components.js";
 import { h } from "./dom.js";
 import { count, number, plural, time } from "./format.js";
 import { decision, get, summary } from "./http.js";
 import * as links from "./links.js";
 import { badge } from "./outcomes.js";
-import { copy, section } from "./parts.js";
-import { may, userName } from "./session.js";
-import { PROGRAMS } from "./start_programs.js";
-import { trials } from "./start_trials.js";
-import { because } from "./why.js";
-import { WorkPage, button, joined, tabs } from "./work_page.js";
+import { PageController, button, joined, tabs } from "./page_controller.js";
+import { hasPermission, userName } from "./session.js";
+import { examples } from "./start_examples.js";
+import { SNIPPETS } from "./start_snippets.js";
+import { reasonText } from "./why.js";
 
 const RESULTS_SHOWN = 6;
 
-/** For who may not ask the node. */
-const USUAL_PORTS = { volt: ":21212", kafka: ":9092" };
+/** Fallback ports for users who lack permission to read the node's status. */
+const DEFAULT_PORTS = { volt: ":21212", kafka: ":9092" };
 
 export function start(element, url) {
   const state = { results: [], values: {}, program: "curl", isCopied: false };
-  const page = new WorkPage(element, "First minute", () => view(page, state), {
+  const page = new PageController(element, "Quickstart", () => view(page, state), {
     program: (program) => Object.assign(state, { program, isCopied: false }),
-    copy: async () => (state.isCopied = await copy(programOf(state))),
+    copy: async () => (state.isCopied = await copy(snippetOf(state))),
   });
-  const take = (form) => (state.values = Object.fromEntries(new FormData(form)));
+  const readForm = (form) => (state.values = Object.fromEntries(new FormData(form)));
   page.on("input", ({ target }) => {
-    take(target.form);
+    readForm(target.form);
     state.isCopied = false;
     page.show();
   });
-  // One after the other, so that the second of two quick taps finds the card that the first has made.
-  let turn = Promise.resolve();
+  // Serialize submissions, so that a quick second tap finds the card created by the first.
+  let queue = Promise.resolve();
   page.on("submit", ({ target }) => {
-    const values = take(target);
-    turn = turn.then(() => page.attempt(() => send(state, values)));
+    const values = readForm(target);
+    queue = queue.then(() => page.attempt(() => send(state, values)));
   });
   page.read(read, (found) => {
-    const trial = found.trials.find(({ name }) => name === url.searchParams.get("try")) ?? found.trials[0];
-    Object.assign(state, found, { trial });
+    const example =
+      found.examples.find(({ name }) => name === url.searchParams.get("try")) ?? found.examples[0];
+    Object.assign(state, found, { example });
   });
   return page.stop;
 }
 
 async function read() {
   const [all, status, totals] = await Promise.all([
-    trials(),
-    may("MONITOR") ? get("/api/v1/status") : null,
-    may("DECISIONS") ? summary() : null,
+    examples(),
+    hasPermission("MONITOR") ? get("/api/v1/status") : null,
+    hasPermission("DECISIONS") ? summary() : null,
   ]);
-  return { trials: all, status, decided: totals?.decisions_total ?? 0 };
+  return { examples: all, status, decided: totals?.decisions_total ?? 0 };
 }
 
 async function send(state, values) {
-  const { said, id } = await state.trial.send(values);
-  // The call is done, whether it can be explained or not.
-  const decided = id && may("DECISIONS") ? await decision(id).catch(() => null) : null;
-  state.results = [{ said, decided, place: state.decided }, ...state.results].slice(0, RESULTS_SHOWN);
+  const { message, id } = await state.example.send(values);
+  // The call has already succeeded, so ignore a failure to fetch its explanation.
+  const decided = id && hasPermission("DECISIONS") ? await decision(id).catch(() => null) : null;
+  state.results = [{ message, decided, position: state.decided }, ...state.results].slice(0, RESULTS_SHOWN);
   state.decided += 1;
 }
 
-function programOf({ trial, values, program, status }) {
-  const port = (name) => (status?.listen ?? USUAL_PORTS)[name].split(":").at(-1);
+function snippetOf({ example, values, program, status }) {
+  const port = (name) => (status?.listen ?? DEFAULT_PORTS)[name].split(":").at(-1);
   const node = {
     host: location.hostname.replaceAll(/[[\]]/g, ""),
     volt: port("volt"),
     kafka: port("kafka"),
     user: userName(),
   };
-  return PROGRAMS[program](trial.call(values), node);
+  return SNIPPETS[program](example.call(values), node);
 }
 
 function view(page, state) {
-  const { trials, trial } = state;
-  const tab = (one) => [one.label, address(["start"], { try: one.name }), one === trial];
+  const { examples, example } = state;
+  const tab = (item) => [item.label, consoleUrl(["start"], { try: item.name }), item === example];
   const none = [
     "Deploy a rule pack with ",
-    h("code", "tollgate rules deploy FOLDER"),
+    h("code", "tollgate rules deploy DIR"),
     ", then reload this page to send it an event. To try an example on a separate node, run ",
     h("code", "tollgate demo"),
     ".",
   ];
   return [
-    h("h1", sentence(state)),
-    trials.length > 1 && tabs("What to try", trials.map(tab)),
+    h("h1", headline(state)),
+    examples.length > 1 && tabs("Examples", examples.map(tab)),
     page.messages(),
-    trial ? [h("div.halves", form(trial), results(state.results)), programs(state)] : h("p.empty", none),
-    next(),
+    example ? [h("div.halves", form(example), results(state.results)), snippets(state)] : h("p.empty", none),
+    nextSteps(),
   ];
 }
 
-function sentence({ status, decided, trial }) {
+function headline({ status, decided, example }) {
   const refused = status?.service.writes_refused;
-  if (refused) return `This node refuses writes: ${refused}.`;
-  if (!trial && decided === 0) return "This node is running. It has no policies for you to try yet.";
-  if (decided === 0) return "This node works. Have it make its first decision.";
+  if (refused) return `This node is rejecting writes: ${refused}.`;
+  if (!example && decided === 0) return "This node is running. It has no policies for you to try yet.";
+  if (decided === 0) return "This node is running. Send an event to get your first decision.";
   const { calls, sum_us } = status?.calls.latency ?? {};
-  const speed = calls > 100 ? `, in ${number(sum_us / calls / 1000)} ms a call` : "";
-  return `This node works. It has made ${plural(decided, "decision")}${speed}.`;
+  const speed = calls > 100 ? ` (mean latency ${number(sum_us / calls / 1000)} ms)` : "";
+  return `This node is running and has made ${plural(decided, "decision")}${speed}.`;
 }
 
 function form({ name, fields, submit, hint }) {
-  const all = h("form.trial", { "data-key": name }, fields(), h("button.primary", submit));
+  const all = h("form.example", { "data-key": name }, fields(), h("button.primary", submit));
   return section("try", "Try it", all, h("p.hint", hint));
 }
 
 function results(all) {
-  const line = ({ said, decided, place }, index) => {
-    if (!decided) return h("li", { "data-key": place }, h("p", said));
+  const line = ({ message, decided, position }, index) => {
+    if (!decided) return h("li", { "data-key": position }, h("p", message));
     const { id, at, action, outcome, what, rules, reasons, passed = [] } = decided;
-    const clear = rules.filter((rule) => rule.hit === false).length;
-    const checks = [...passed, clear > 0 && `${count(clear)} of ${plural(rules.length, "rule")} did not hit`];
-    const words = reasons.length > 0 || !what ? because(decided) : said;
+    const unmatched = rules.filter((rule) => rule.hit === false).length;
+    const checks = [
+      ...passed,
+      unmatched > 0 && `${count(unmatched)} of ${plural(rules.length, "rule")} did not match`,
+    ];
+    const summaryText = reasons.length > 0 || !what ? reasonText(decided) : message;
     return h(
       "li",
-      { "data-key": place },
+      { "data-key": position },
       h(
         "p",
         time(at),
@@ -122,9 +126,9 @@ function results(all) {
         badge(action, outcome),
         " ",
         what && `${what}: `,
-        h("strong", words),
+        h("strong", summaryText),
         " ",
-        h("a", { href: links.why(id) }, "Why exactly"),
+        h("a", { href: links.why(id) }, "View details"),
       ),
       index === 0 &&
         h(
@@ -136,15 +140,15 @@ function results(all) {
         ),
     );
   };
-  const nothing = h("p.empty", "Nothing yet. The decision will be here, with what was checked.");
+  const nothing = h("p.empty", "Send an event to see its decision here.");
   return section(
-    "happened",
-    "What just happened",
+    "recent-results",
+    "Results",
     h("div", { "aria-live": "polite" }, all.length > 0 ? h("ol", all.map(line)) : nothing),
   );
 }
 
-function programs(state) {
+function snippets(state) {
   const choice = (name) =>
     h(
       "button",
@@ -158,27 +162,27 @@ function programs(state) {
     );
   return section(
     "programs",
-    "Call it from a program",
+    "Code samples",
     h(
       "div.buttons",
-      Object.keys(PROGRAMS).map(choice),
+      Object.keys(SNIPPETS).map(choice),
       button(state.isCopied ? "Copied" : "Copy", "copy", { key: "c" }),
     ),
-    h("pre", h("code", programOf(state))),
+    h("pre", h("code", snippetOf(state))),
   );
 }
 
-function next() {
+function nextSteps() {
   const all = [
-    ["DECISIONS", links.live(), "Watch what is refused", "and open a card to see why"],
-    ["RULES", "/console/rules", "Change a rule", "and see first what it would have done"],
-    ["SQLREAD", "/console/sql", "Ask in SQL", "or make tables of your own"],
-    ["MONITOR", "/console/cluster", "See how the node is", "and what to do if it is not well"],
+    ["DECISIONS", links.live(), "Monitor decisions", "See what is declined and why"],
+    ["RULES", "/console/rules", "Edit rules", "Backtest changes before you deploy"],
+    ["SQLREAD", "/console/sql", "Run SQL", "Query data or create tables"],
+    ["MONITOR", "/console/cluster", "Check node health", "See issues and how to fix them"],
   ];
-  const step = ([, href, what, more]) => h("li", h("a", { href }, h("strong", what), " ", more));
+  const step = ([, href, title, more]) => h("li", h("a", { href }, h("strong", title), " ", more));
   return h(
     "ul.figures.steps",
-    { "aria-label": "What next" },
-    all.filter(([permission]) => may(permission)).map(step),
+    { "aria-label": "Next steps" },
+    all.filter(([permission]) => hasPermission(permission)).map(step),
   );
 }

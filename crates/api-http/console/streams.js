@@ -1,86 +1,83 @@
-// Streams and exports: what leaves the node, how far each export has come, and the rows of one stream.
+// The streams page: stream sizes, export progress, and a row browser for each stream.
 
-import { address } from "./casework.js";
+import { consoleUrl } from "./casework.js";
+import { section } from "./components.js";
 import { h } from "./dom.js";
 import { cell, clock, count, micros, plural } from "./format.js";
-import { exactly, get, request } from "./http.js";
+import { get, parseJson, request } from "./http.js";
+import { exportIssues, exportsOf, issueList } from "./issues.js";
 import { idOf } from "./links.js";
-import { section } from "./parts.js";
-import { exportTroubles, exportsOf, troubleList } from "./troubles.js";
-import { may } from "./session.js";
-import { WorkPage, commandLine, tabs, wideTable } from "./work_page.js";
+import { PageController, commandLine, tabs, wideTable } from "./page_controller.js";
+import { hasPermission } from "./session.js";
 
 const ROWS_SHOWN = 25;
 
 export function streams(element, url) {
   const name = idOf(url).toUpperCase();
-  const wanted = { partition: whole(url, "partition"), offset: whole(url, "offset") };
+  const params = { partition: integerParam(url, "partition"), offset: integerParam(url, "offset") };
   let state;
-  const view = () => (name ? oneStream(page, name, state, wanted) : overview(page, state));
-  const page = new WorkPage(element, name ? `Stream ${name}` : "Streams and exports", view);
-  const read = () => (name ? readStream(name, wanted) : readAll());
-  // Rows stand still once a partition is chosen, so that they can be read.
-  if (wanted.partition === null) page.poll(read, (answer) => (state = answer));
-  else page.read(read, (answer) => (state = answer));
+  const view = () => (name ? streamView(page, name, state, params) : overview(page, state));
+  const page = new PageController(element, name ? `Stream ${name}` : "Streams and exports", view);
+  const read = () => (name ? readStream(name, params) : readAll());
+  // Do not poll when a partition is selected, so that the rows stay in place while the user reads them.
+  if (params.partition === null) page.poll(read, (response) => (state = response));
+  else page.read(read, (response) => (state = response));
   return page.stop;
 }
 
-function whole(url, name) {
+function integerParam(url, name) {
   const text = url.searchParams.get(name) ?? "";
   return /^\d{1,15}$/.test(text) ? Number(text) : null;
 }
 
-const sum = (all, of) => all.reduce((total, one) => total + of(one), 0);
-const written = ({ partitions }) => sum(partitions, (one) => one.next_offset);
-const kept = ({ partitions }) => sum(partitions, (one) => one.next_offset - one.first_offset);
+const sum = (all, select) => all.reduce((total, item) => total + select(item), 0);
+const written = ({ partitions }) => sum(partitions, (item) => item.next_offset);
+const retained = ({ partitions }) => sum(partitions, (item) => item.next_offset - item.first_offset);
 const asOf = (page) => h("p.as-of", `as of ${clock(page.readAt)}`);
 
 async function readAll() {
-  const [{ streams }, answer] = await Promise.all([
+  const [{ streams }, response] = await Promise.all([
     get("/api/v1/streams"),
-    may("MONITOR") && get("/api/v1/exports"),
+    hasPermission("MONITOR") && get("/api/v1/exports"),
   ]);
-  return { streams, exports: answer ? exportsOf(answer.exports) : null };
+  return { streams, exports: response ? exportsOf(response.exports) : null };
 }
 
 function overview(page, { streams, exports }) {
-  const troubles = exportTroubles(exports ?? []);
-  const well = exports?.length > 0 ? ", and every export runs" : "";
-  const all = `${plural(streams.length, "stream has", "streams have")} had ${plural(sum(streams, written), "row")}${well}.`;
+  const issues = exportIssues(exports ?? []);
+  const exportStatus = exports?.length > 0 ? ", all exports running" : "";
+  const all = `${plural(streams.length, "stream")}, ${plural(sum(streams, written), "row")} written${exportStatus}`;
   const line = (stream) =>
     h(
       "tr",
       h(
         "th",
         { scope: "row" },
-        h("a", { href: address(["streams", stream.name]), "data-row": true }, stream.name),
+        h("a", { href: consoleUrl(["streams", stream.name]), "data-row": true }, stream.name),
       ),
       h("td", stream.topic ?? "–"),
       h("td.quiet", stream.columns.map((column) => column.name.toLowerCase()).join(", ")),
       h("td.number", count(written(stream))),
-      h("td.number", count(kept(stream))),
+      h("td.number", count(retained(stream))),
     );
   return [
-    h(
-      "div.title",
-      h("h1", troubles[0]?.text ?? (streams.length > 0 ? all : "There is no stream yet.")),
-      asOf(page),
-    ),
+    h("div.title", h("h1", issues[0]?.text ?? (streams.length > 0 ? all : "No streams defined")), asOf(page)),
     page.messages(),
-    troubleList(troubles),
+    issueList(issues),
     section(
       "streams",
       "Streams",
       streams.length > 0
         ? wideTable(
             "Streams",
-            ["Stream", "Kafka topic", "Columns", ">Rows so far", ">Still kept"],
+            ["Stream", "Kafka topic", "Columns", ">Rows written", ">Rows retained"],
             streams.map(line),
           )
         : h(
             "p.empty",
+            "Create a stream with ",
             h("code", "CREATE STREAM"),
-            " makes one, and so does ",
+            ", or with ",
             h("code", "[publish]"),
             " in a policy.",
           ),
@@ -91,70 +88,70 @@ function overview(page, { streams, exports }) {
 
 function exportTable(exports) {
   if (exports.length === 0) {
-    const how = [h("code", "[[export]]"), " in the configuration sends rows to Kafka or to a lake."];
-    return h("p.empty", "Nothing is exported. Kafka's consumers can read the topics here, and ", how);
+    const hint = [h("code", "[[export]]"), " to the configuration to export to Kafka or a data lake."];
+    return h("p.empty", "No exports configured. Consume topics directly from this node, or add ", hint);
   }
-  const looks = { running: "accept", starting: "", waiting: "review", stopped: "reject" };
-  const line = (one) =>
+  const style = { running: "accept", starting: "", waiting: "review", stopped: "reject" };
+  const line = (item) =>
     h(
       "tr",
-      h("th", { scope: "row" }, one.export),
-      one.mode === "pictures"
-        ? h("td", one.stream, h("span.quiet", " as whole pictures"))
-        : h("td", h("a", { href: address(["streams", one.stream]) }, one.stream)),
-      h("td", one.topic, one.files !== undefined && h("span.quiet", ` ${plural(one.files, "file")}`)),
-      h("td", h("span.badge", { class: looks[one.state] }, one.state)),
-      [one.rows, one.lag_rows, one.dead_letters, one.lost_rows].map((number) =>
+      h("th", { scope: "row" }, item.export),
+      item.mode === "pictures"
+        ? h("td", item.stream, h("span.quiet", " (full table export)"))
+        : h("td", h("a", { href: consoleUrl(["streams", item.stream]) }, item.stream)),
+      h("td", item.topic, item.files !== undefined && h("span.quiet", ` ${plural(item.files, "file")}`)),
+      h("td", h("span.badge", { class: style[item.state] }, item.state)),
+      [item.rows, item.lag_rows, item.dead_letters, item.lost_rows].map((number) =>
         h("td.number", count(number)),
       ),
     );
-  const columns = ["Export", "Of", "To", "State", ">Sent", ">Behind", ">Dead letters", ">Lost"];
+  const columns = ["Export", "Source", "Destination", "Status", ">Sent", ">Lag", ">Dead letters", ">Lost"];
   return [wideTable("Exports", columns, exports.map(line)), commandLine("tollgate export status")];
 }
 
-/** The rows of one partition from an offset on, or else the newest of all partitions. */
+/** Fetches a page of rows from one partition, or the newest rows across all partitions. */
 async function readStream(name, { partition, offset }) {
-  const stream = (await get("/api/v1/streams")).streams.find((one) => one.name === name);
+  const stream = (await get("/api/v1/streams")).streams.find((item) => item.name === name);
   if (!stream) return {};
   const read = async ({ partition, first_offset, next_offset }) => {
     const from = Math.max(offset ?? next_offset - ROWS_SHOWN, first_offset);
     const query = new URLSearchParams({ partition, offset: from, limit: ROWS_SHOWN });
-    const { rows } = await exactly(await request(`/api/v1/streams/${encodeURIComponent(name)}?${query}`));
+    const { rows } = await parseJson(await request(`/api/v1/streams/${encodeURIComponent(name)}?${query}`));
     return rows.map((row) => ({ ...row, partition }));
   };
-  const chosen = stream.partitions.filter((one) => partition === null || one.partition === partition);
+  const chosen = stream.partitions.filter((item) => partition === null || item.partition === partition);
   const rows = (await Promise.all(chosen.map(read))).flat();
   rows.sort((a, b) => (a.partition === b.partition ? b.offset - a.offset : b.timestamp_us - a.timestamp_us));
   return { stream, rows: rows.slice(0, ROWS_SHOWN) };
 }
 
-function oneStream(page, name, { stream, rows }, { partition }) {
-  const back = h("a", { href: address(["streams"]) }, "All streams");
-  if (!stream) return [h("h1", `There is no stream ${name}.`), h("p", back)];
+function streamView(page, name, { stream, rows }, { partition }) {
+  const back = h("a", { href: consoleUrl(["streams"]) }, "All streams");
+  if (!stream) return [h("h1", `Stream ${name} not found`), h("p", back)];
   const at = (partition, offset) =>
-    address(["streams", name], { partition: `${partition ?? ""}`, offset: `${offset ?? ""}` });
-  const tab = (one) => [`Partition ${one.partition}`, at(one.partition), one.partition === partition];
-  const bounds = stream.partitions.find((one) => one.partition === partition);
+    consoleUrl(["streams", name], { partition: `${partition ?? ""}`, offset: `${offset ?? ""}` });
+  const tab = (item) => [`Partition ${item.partition}`, at(item.partition), item.partition === partition];
+  const bounds = stream.partitions.find((item) => item.partition === partition);
   const [newest, oldest] = [rows[0]?.offset, rows.at(-1)?.offset];
   const older = { href: at(partition, Math.max(oldest - ROWS_SHOWN, 0)), "aria-keyshortcuts": "n" };
   return [
     h(
       "div.title",
-      h("h1", `${name} has had ${plural(written(stream), "row")}, and keeps ${count(kept(stream))}.`),
+      h("h1", `${name}: ${plural(written(stream), "row")} written, ${count(retained(stream))} retained`),
       asOf(page),
     ),
     h(
-      "div.facts",
+      "div.metadata",
       h("p", back),
       stream.topic && h("p", "Kafka topic ", h("b", stream.topic)),
       commandLine(`tollgate stream tail ${name}`),
     ),
-    tabs("Partitions", [["Newest, live", at(), partition === null], ...stream.partitions.map(tab)]),
+    tabs("Partitions", [["Live tail", at(), partition === null], ...stream.partitions.map(tab)]),
     page.messages(),
     section(
       "rows",
       "Rows, newest first",
-      rows.length > 0 ? rowTable(stream, rows) : h("p.empty", "No row is here."),
+      rows.length > 0 ? rowTable(stream, rows) : h("p.empty", "No rows."),
       bounds &&
         h(
           "p.buttons",

@@ -1,16 +1,15 @@
-// CSV files of any length, sent in pieces like those of the command line. What is sent may be sent twice, so
-// a file that was cut short can be sent again.
+// Uploads CSV files of any size in batches. Batches are idempotent, so an interrupted upload can be repeated.
 
 import { count } from "./format.js";
 import { Failure } from "./http.js";
 
-/** Lines of one request. For a list that is one transaction, which all partitions wait for. */
-const LINES_AT_ONCE = 400;
+/** Rows per request. For a list, each request is one transaction that blocks all partitions. */
+const BATCH_ROWS = 400;
 
-/** The lines that are not empty, each as its cells. */
+/** Yields the cells of each non-empty row. The separator is detected from the first row. */
 function* linesOf(text) {
   const separator = /^[\r\n]*(?:"[^"\n]*"|[^",;\t\n])*([,;\t])/.exec(text)?.[1] ?? ",";
-  // Quotes hold no line break, so a stray one does not swallow the lines after it.
+  // Quoted cells cannot span lines, so a stray quote does not consume the following rows.
   const inQuotes = / *"([^"\n]*(?:""[^"\n]*)*)" */.source;
   const cell = new RegExp(`(?:${inQuotes}|([^${separator}\r\n]*))(${separator}|\r\n|\r|\n|$)`, "y");
   let cells = [];
@@ -24,30 +23,32 @@ function* linesOf(text) {
   }
 }
 
-const wrong = (message) => new Failure("refused", message);
+const uploadError = (message) => new Failure("rejected", message);
 
 /**
- * Calls `send(lines)` for each piece. With `headings` the first line names the columns, and each line has the
- * cells of those.
+ * Calls `send(lines)` for each batch. If `headings` is not empty, the first row is a header and only those
+ * columns are sent. Returns a message if the user canceled, and an empty string otherwise.
  */
-export async function upload(file, headings, { signal, progressed }, send) {
-  const text = await file.text().catch(() => Promise.reject(wrong(`${file.name} could not be read`)));
+export async function upload(file, headings, { signal, onProgress }, send) {
+  const text = await file.text().catch(() => Promise.reject(uploadError(`${file.name} could not be read`)));
   let lines = [...linesOf(text)];
   if (headings.length > 0) {
     const missing = headings.find((heading) => !lines[0]?.includes(heading));
-    if (missing) throw wrong(`The first line of ${file.name} has no ${missing}`);
+    if (missing) throw uploadError(`Column ${missing} not found in the header row of ${file.name}`);
     const columns = headings.map((heading) => lines[0].indexOf(heading));
     lines = lines.slice(1).map((cells) => columns.flatMap((column) => cells[column] ?? []));
   }
   lines = lines.filter(([first]) => first);
-  if (lines.length === 0) throw wrong(`${file.name} has no lines to send`);
+  if (lines.length === 0) throw uploadError(`${file.name} has no rows to upload`);
   let done = 0;
-  for (; done < lines.length && !signal.aborted; done += LINES_AT_ONCE) {
-    progressed({ progress: "lines sent", done, of: lines.length });
-    await send(lines.slice(done, done + LINES_AT_ONCE)).catch((failure) => {
+  for (; done < lines.length && !signal.aborted; done += BATCH_ROWS) {
+    onProgress({ progress: "rows uploaded", done, of: lines.length });
+    await send(lines.slice(done, done + BATCH_ROWS)).catch((failure) => {
       if (done === 0 || !(failure instanceof Failure)) throw failure;
-      throw wrong(`${failure.message}. The first ${count(done)} lines are in; the file may be sent again`);
+      throw uploadError(
+        `${failure.message}. The first ${count(done)} rows were uploaded; it is safe to retry`,
+      );
     });
   }
-  return done < lines.length ? ` You stopped it after ${count(done)} of ${count(lines.length)} lines.` : "";
+  return done < lines.length ? ` Canceled after ${count(done)} of ${count(lines.length)} rows.` : "";
 }

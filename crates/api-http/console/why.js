@@ -1,37 +1,42 @@
-// One decision: why it was made. The answer comes first, then the rules that hit and what they saw, the
-// events that counted, what was checked and was not the reason, and the history of whom it is about.
+// The decision page: the outcome and its reasons, the matched and unmatched rules with their inputs, and the
+// entity's history.
 
+import { LOADING_AFTER_MS, copy, loading, notice, section, table } from "./components.js";
 import { h, patch } from "./dom.js";
 import { number, plural, time, value } from "./format.js";
-import { counted, history } from "./history.js";
-import { ask, decision as readDecision, decisions, summary } from "./http.js";
+import { eventsInWindow, history } from "./history.js";
+import { decision as readDecision, decisions, loadWithRetry, summary } from "./http.js";
 import * as links from "./links.js";
-import { NO_SCORE, badge, groundsOf, isScore, remember } from "./outcomes.js";
-import { LOADING_AFTER_MS, copy, loading, notice, section, table } from "./parts.js";
+import { NO_SCORE, badge, cacheOutcomes, groundsOf, isScore } from "./outcomes.js";
 
-/** So many rules that did not hit are shown until somebody asks for all. */
+/** Number of unmatched rules shown before the user expands the list. */
 const RULES_SHOWN = 20;
 const EVENTS_SHOWN = 12;
 
-/** A shorter way from the event to its decision is not worth a word. */
+/** The event time is shown only if it differs from the decision time by at least this much. */
 const LATE_MS = 60_000;
 
-const WORDS = { accept: "Accepted", review: "Held for review", reject: "Refused", block: "Blocked" };
+const OUTCOME_LABELS = {
+  accept: "Accepted",
+  review: "Held for review",
+  reject: "Declined",
+  block: "Blocked",
+};
 
 export function why(page, url) {
   const id = links.idOf(url);
   const state = { id, decision: null, failure: null, policy: null, showsAll: false, isCopied: false };
   const show = () => patch(page, view(state));
-  const waiting = setTimeout(show, LOADING_AFTER_MS);
-  const hasRead = (found) => {
-    clearTimeout(waiting);
+  const loadingTimer = setTimeout(show, LOADING_AFTER_MS);
+  const onLoaded = (found) => {
+    clearTimeout(loadingTimer);
     Object.assign(state, found);
     show();
   };
-  const stop = ask(
+  const stop = loadWithRetry(
     () => read(id, url.searchParams.get("number")),
-    hasRead,
-    (failure) => hasRead({ failure }),
+    onLoaded,
+    (failure) => onLoaded({ failure }),
   );
 
   const click = async ({ target }) => {
@@ -43,70 +48,63 @@ export function why(page, url) {
   const listeners = new AbortController();
   page.addEventListener("click", click, { signal: listeners.signal });
   return () => {
-    clearTimeout(waiting);
+    clearTimeout(loadingTimer);
     stop();
     listeners.abort();
   };
 }
 
-/**
- * The decision, with its policy of today. Other decisions about the same tell which outcome each action has.
- */
-async function read(id, which) {
-  const decision = await readDecision(id, which);
+/** Fetches the decision and its current policy. Other decisions for the entity map actions to outcomes. */
+async function read(id, ordinal) {
+  const decision = await readDecision(id, ordinal);
   const [entity] = Object.values(decision.about ?? {});
   const others = entity && !decision.what ? decisions({ about: entity }) : { decisions: [] };
-  // The page is good without them, so it does not wait for a server that is busy.
+  // These requests are optional, so failures are ignored instead of retried.
   const [totals, found] = await Promise.allSettled([summary(), others]);
-  remember([...(found.value?.decisions ?? []), decision]);
-  const isIts = ({ pack, policy }) => pack === decision.pack && policy === decision.policy;
-  return { decision, policy: totals.value?.policies.find(isIts) };
+  cacheOutcomes([...(found.value?.decisions ?? []), decision]);
+  const isSamePolicy = ({ pack, policy }) => pack === decision.pack && policy === decision.policy;
+  return { decision, policy: totals.value?.policies.find(isSamePolicy) };
 }
 
 function view(state) {
   const { id, decision, failure } = state;
-  if (decision) return whole(state, decision);
+  if (decision) return details(state, decision);
   if (failure?.kind === "missing") {
-    const about = h("a", { href: links.live({ show: "all", about: id }) }, `decisions about ${id}`);
+    const about = h("a", { href: links.live({ show: "all", about: id }) }, `decisions for ${id}`);
     return [
-      h("h1", `No decision is known by ${id}.`),
-      h(
-        "p",
-        "It may be older than what the server keeps. Or the id is somebody's: there may be ",
-        about,
-        ".",
-      ),
+      h("h1", `Decision ${id} not found`),
+      h("p", "It may be older than the retention period. If this is a card or account ID, see ", about, "."),
     ];
   }
-  return [h("h1", `Why ${id} was decided so`), failure ? notice(failure, null) : loading()];
+  return [h("h1", `Decision ${id}`), failure ? notice(failure, null) : loading()];
 }
 
-function whole(state, decision) {
+function details(state, decision) {
   const hits = hitsOf(decision);
   return [
-    h("h1", sentence(decision, hits)),
-    facts(state, decision),
-    namesakes(state.id, decision),
-    findings(decision, state.showsAll),
-    known(decision.values),
+    h("h1", headline(decision, hits)),
+    metadata(state, decision),
+    sameIdList(state.id, decision),
+    ruleResults(decision, state.showsAll),
+    eventData(decision.values),
     history(decision, hits),
   ];
 }
 
-/** Events of several customers may have one id, and whoever asks may mean another than the strictest. */
-function namesakes(id, { same_id: all, at }) {
-  const words = (other, index) => [
-    other.at === at ? "this one" : h("a", { href: links.why(id, index + 1) }, time(other.at)),
+/** Lists the decisions that share this ID, since the user may want one other than the strictest. */
+function sameIdList(id, { same_id: all, at }) {
+  const describe = (other, index) => [
+    other.at === at ? "this decision" : h("a", { href: links.why(id, index + 1) }, time(other.at)),
     " ",
     badge(other.action, other.outcome),
     ` policy ${other.policy}, `,
     links.about(other.about),
   ];
-  const line = (other, index) => h("li", h("p", words(other, index)));
-  return all && section("namesakes", `${all.length} decisions have this id`, h("ol", all.map(line)));
+  const line = (other, index) => h("li", h("p", describe(other, index)));
+  return all && section("same-id", `${all.length} decisions share this ID`, h("ol", all.map(line)));
 }
 
-/** Of a decision whose rules can't be read any more, only their names are left. */
+/** Returns the rule details. They are unavailable if the decision's ruleset can no longer be loaded. */
 const rulesOf = (decision) => (decision.unexplained ? [] : decision.rules);
 
 function hitsOf(decision) {
@@ -114,9 +112,9 @@ function hitsOf(decision) {
   return hits.sort((a, b) => (b.points ?? 0) - (a.points ?? 0));
 }
 
-/** The rules that hit, and all that was not the reason. */
-export function findings(decision, showsAll) {
-  const reasons = hitsOf(decision).map((rule) => reason(rule, decision));
+/** Renders the matched, unevaluated and unmatched rules, with any notices about the decision. */
+export function ruleResults(decision, showsAll) {
+  const reasons = hitsOf(decision).map((rule) => matchedRule(rule, decision));
   const { muted = [] } = decision;
   const others = rulesOf(decision).filter((rule) => rule.hit === false && !muted.includes(rule.name));
   const unknown = rulesOf(decision).filter((rule) => rule.hit === null);
@@ -126,52 +124,50 @@ export function findings(decision, showsAll) {
     passed.length > 0 && h("ul.passed", passed.map(check)),
     others.length > 0 && list(others, showsAll),
   ];
-  const again =
-    "Only the outcome of such an event is kept. The rules in force now have judged it again to say why.";
+  const reevaluatedHint =
+    "Only the outcome of this event was stored. It was re-evaluated with the active rules to explain it.";
   return [
-    decision.unexplained && h("p.notice", `Its rules can't be shown any more: ${decision.unexplained}.`),
-    judged_otherwise && h("p.notice", "The rules in force now judge it otherwise. Below is what they see."),
-    muted.length > 0 && h("p.notice", `Suppressed or demoted, and so not counted: ${muted.join(", ")}.`),
+    decision.unexplained && h("p.notice", `Rule details are no longer available: ${decision.unexplained}.`),
+    judged_otherwise &&
+      h("p.notice", "The active rules give a different result for this event, as shown below."),
+    muted.length > 0 && h("p.notice", `Ignored (suppressed or demoted): ${muted.join(", ")}.`),
     remarks.map((remark) => h("p.notice", remark)),
     reasons.length > 0 &&
-      section("reasons", "The rules that hit", h("ol", reasons), judged_again && h("p.hint", again)),
-    unknown.length > 0 && section("unknown", "Not judged, for something was missing", list(unknown, true)),
-    cleared.some(Boolean) && section("others", "Checked, and not the reason", cleared),
+      section("reasons", "Matched rules", h("ol", reasons), judged_again && h("p.hint", reevaluatedHint)),
+    unknown.length > 0 && section("unknown", "Not evaluated (missing data)", list(unknown, true)),
+    cleared.some(Boolean) && section("others", "Passed checks", cleared),
   ];
 }
 
-/** The answer. */
-export function sentence(decision, hits) {
-  return `${WORDS[decision.outcome] ?? decision.action}: ${because(decision, hits)}.`;
+/** Returns the outcome and its reasons as one sentence. */
+export function headline(decision, hits) {
+  return `${OUTCOME_LABELS[decision.outcome] ?? decision.action}: ${reasonText(decision, hits)}.`;
 }
 
-/** Policies write their reasons as sentences of their own; here they are parts of one. */
-export function because(decision, hits = hitsOf(decision)) {
-  const inside = (reason) =>
+/** Joins a decision's reasons into one clause, starting all but the first in lowercase. */
+export function reasonText(decision, hits = hitsOf(decision)) {
+  const lowerFirst = (reason) =>
     /^[A-Z][a-z ]/.test(reason) ? reason[0].toLowerCase() + reason.slice(1) : reason;
   const grounds = groundsOf(decision);
   const all = grounds.length > 0 ? grounds : hits.map((rule) => rule.name);
-  const when = decision.judged_otherwise ? " then" : "";
-  const none = decision.muted ? "no rule hit that counts" : `no rule hit${when}`;
-  return all.map((reason, index) => (index > 0 ? inside(reason) : reason)).join("; ") || none;
+  const when = decision.judged_otherwise ? " at the time" : "";
+  const none = decision.muted ? "only ignored rules matched" : `no rule matched${when}`;
+  return all.map((reason, index) => (index > 0 ? lowerFirst(reason) : reason)).join("; ") || none;
 }
 
-function facts({ policy, isCopied }, decision) {
+function metadata({ policy, isCopied }, decision) {
   const { id, event, what, about, at, score, level, coverage, ruleset } = decision;
-  const ofPolicy = { href: links.live({ show: "all", policy: decision.policy }) };
-  const entities = links.keysOf(about).map(([kind, name]) => [
-    `, ${kind} `,
-    links.about({ [kind]: name }),
-  ]);
-  const json = { href: `/api/v1/decisions/${encodeURIComponent(id)}`, title: "The same as JSON" };
+  const policyLink = { href: links.live({ show: "all", policy: decision.policy }) };
+  const entities = links.keysOf(about).map(([kind, name]) => [`, ${kind} `, links.about({ [kind]: name })]);
+  const json = { href: `/api/v1/decisions/${encodeURIComponent(id)}`, title: "View as JSON" };
   return h(
-    "div.facts",
+    "div.metadata",
     h(
       "p",
       badge(decision.action, decision.outcome),
-      score === NO_SCORE && " without a score",
+      score === NO_SCORE && " no score",
       isScore(score) && [" score ", h("b", score), level && `, ${level}`],
-      coverage < 100 && `, ${number(coverage)} % of the rules could be judged`,
+      coverage < 100 && `, ${number(coverage)}% of rules evaluated`,
     ),
     h(
       "p",
@@ -185,25 +181,23 @@ function facts({ policy, isCopied }, decision) {
     h(
       "p",
       "policy ",
-      h("a", ofPolicy, decision.policy),
+      h("a", policyLink, decision.policy),
       ", ruleset ",
-      h("a", ofPolicy, h("code", ruleset)),
-      policy && !what && (policy.ruleset === ruleset ? ", still in force" : ", replaced since"),
+      h("a", policyLink, h("code", ruleset)),
+      policy && !what && (policy.ruleset === ruleset ? " (active)" : " (superseded)"),
     ),
     h("button", { type: "button", id: "copy", "aria-keyshortcuts": "c" }, isCopied ? "Copied" : "Copy link"),
   );
 }
 
-/** An event may come long after it happened, and is judged by its own time. */
+/** Renders the event time of a late event, because rules are evaluated as of that time. */
 function late({ at, event_at }) {
   const isLate = event_at && Math.abs(Date.parse(at) - Date.parse(event_at)) >= LATE_MS;
-  return isLate && [", for what happened at ", time(event_at)];
+  return isLate && [", event time ", time(event_at)];
 }
 
-/**
- * A rule that hit: its reason, what it says, the values that made it true, and the events in its window.
- */
-export function reason(rule, decision) {
+/** Renders a matched rule: its description, condition, input values and the events in its window. */
+export function matchedRule(rule, decision) {
   const { name, points, advise } = rule;
   return h(
     "li",
@@ -217,36 +211,31 @@ export function reason(rule, decision) {
       h("p", "rule ", links.rule(name, { show: "all" })),
       advise && h("p", "advice: ", advise),
     ),
-    h("div", parts(rule), events(counted(rule, decision))),
+    h("div", parts(rule), events(eventsInWindow(rule, decision))),
   );
 }
 
 function events(all) {
   if (all.length === 0) return null;
   const event = ({ id, at, action, outcome, what }) =>
-    h(
-      "li",
-      links.toDecision(id, time(at)),
-      " ",
-      what && `${what} `,
-      action && badge(action, outcome),
-    );
-  // No number is told: the rule may take only some of them, the history is cut, and rows come late or go.
+    h("li", links.toDecision(id, time(at)), " ", what && `${what} `, action && badge(action, outcome));
+  // A count would be misleading: the rule may filter these events, the history is truncated, and rows can
+  // arrive late or expire.
   return [
-    h("p", "The latest events in its window, before this one:"),
+    h("p", "Recent events in this rule's window:"),
     h("ol.events", all.length > EVENTS_SHOWN && h("li", "…"), all.slice(-EVENTS_SHOWN).map(event)),
   ];
 }
 
-/** What a rule asks for, part by part: whether it was so, and what was seen. */
+/** Renders each clause of a rule's condition with its result and input values. */
 function parts({ parts, when, hit }) {
   const all = parts?.length > 0 ? parts : [{ text: when, holds: hit, seen: [] }];
-  const marks = { true: ["✓", "true"], false: ["✕", "false"], null: ["?", "not known"] };
-  const sight = (text, [name, seen], index) => {
-    // What was computed stands in the text already.
-    const computed = text.startsWith("!") ? "what follows the ! was " : "it was ";
-    const what = name.includes("(") ? computed : `${name} was `;
-    return [index > 0 && ", ", what, h("b", value(seen === "?" ? null : seen))];
+  const marks = { true: ["✓", "true"], false: ["✕", "false"], null: ["?", "unknown"] };
+  const observedValue = (text, [name, seen], index) => {
+    // Do not repeat a computed expression, which already appears in the clause.
+    const computed = text.startsWith("!") ? "operand of ! was " : "value was ";
+    const prefix = name.includes("(") ? computed : `${name} was `;
+    return [index > 0 && ", ", prefix, h("b", value(seen === "?" ? null : seen))];
   };
   const part = ({ text, holds, seen }) => {
     const [mark, word] = marks[holds];
@@ -254,16 +243,16 @@ function parts({ parts, when, hit }) {
       `li.holds-${holds}`,
       h("span.mark", { role: "img", "aria-label": word }, mark),
       h("code", text),
-      seen.length > 0 && h("span.seen", seen.map(sight.bind(null, text))),
+      seen.length > 0 && h("span.seen", seen.map(observedValue.bind(null, text))),
     );
   };
   return h("ul.parts", all.map(part));
 }
 
-/** Rules in a line each: the name, the reason that they would have given, and what they saw. */
+/** Renders a table of rules with their descriptions and evaluated conditions. */
 function list(rules, showsAll) {
-  const shown = showsAll ? rules : rules.slice(0, RULES_SHOWN);
-  const rest = rules.length - shown.length;
+  const visible = showsAll ? rules : rules.slice(0, RULES_SHOWN);
+  const rest = rules.length - visible.length;
   const line = (rule) =>
     h(
       "tr",
@@ -272,13 +261,13 @@ function list(rules, showsAll) {
       h("td", parts(rule)),
     );
   return [
-    table(["Rule", "Its reason, had it hit", "What it saw"], shown.map(line)),
+    table(["Rule", "Description", "Condition"], visible.map(line)),
     rest > 0 && h("button", { type: "button", id: "all-rules" }, `Show ${plural(rest, "more rule")}`),
   ];
 }
 
-export function known(values) {
+export function eventData(values) {
   const all = Object.entries(values ?? {});
-  const line = ([name, known]) => h("div", h("dt", name), h("dd", value(known)));
-  return all.length > 0 && section("values", "What was known", h("dl", all.map(line)));
+  const line = ([name, content]) => h("div", h("dt", name), h("dd", value(content)));
+  return all.length > 0 && section("values", "Event data", h("dl", all.map(line)));
 }

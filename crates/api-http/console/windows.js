@@ -1,6 +1,5 @@
-// Which earlier events a rule looked at. Rules count within windows, `user.payments.within("1h")`, which
-// slides, or `user.payments.this("day")`, which is the calendar's in UTC; the page shows the events inside of
-// them.
+// Extracts time windows from a rule expression, so that pages can show the events within them.
+// `user.payments.within("1h")` is a sliding window, and `user.payments.this("day")` is a UTC calendar window.
 
 const UNITS_MS = { s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000, w: 7 * 86_400_000 };
 const CALENDAR = {
@@ -17,13 +16,13 @@ function start(kind, width, at) {
 }
 
 /**
- * When the longest window of an expression over the entity's own events begins, or null if it has none. A
- * name of `[let]` does not say whose events it means, unless the entity `isAlone` in its policy.
+ * Returns the start (Unix ms) of the expression's longest window over the entity's events, or null. A `[let]`
+ * name does not identify its entity, so such windows count only if `isOnlyEntity` is set.
  */
-export function windowStart(expression, entity, at, isAlone = false) {
+export function windowStart(expression, entity, at, isOnlyEntity = false) {
   const windows = expression.matchAll(/(?:(\w+)\.)?\w+\.(within|around|this)\("(\w+)"\)/g);
   const starts = [...windows]
-    .filter(([, of]) => of === entity || (of === undefined && isAlone))
+    .filter(([, owner]) => owner === entity || (owner === undefined && isOnlyEntity))
     .map(([, , kind, width]) => start(kind, width, at));
   return starts.filter(Boolean).sort((a, b) => a - b)[0] ?? null;
 }

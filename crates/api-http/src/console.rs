@@ -1,7 +1,7 @@
-//! `/console/…`: pages for people, in plain files that are part of the binary. So nothing is installed beside
-//! it, and a browser loads nothing from elsewhere. What they show they ask the HTTP port for, like anybody.
+//! Serves the web console at `/console/` from static files embedded in the binary.
 //!
-//! Runs on: net threads. It never knows: what is on a page.
+//! The console needs no installation, loads no external resources, and gets its data from the public HTTP
+//! API.
 
 use crate::{error::ApiError, openapi};
 use axum::{
@@ -17,16 +17,16 @@ use std::{io::Write as _, sync::LazyLock};
 
 const HOME: &str = "/console/";
 
-/// Answers every address that is a page; the page itself looks which one it is.
+/// The document served for every page. Routing happens in the browser.
 const PAGE: &str = "index.html";
 
-/// Addresses of pages begin with one of these; another one is a mistake, and is told so.
+/// The first path segments of the console's pages. Other paths return 404.
 const PAGES: &[&str] = &[
     "", "about", "account", "admin", "cluster", "find", "lists", "login", "review", "rules", "sql", "start",
     "streams", "why",
 ];
 
-/// What a page may do: run and load what this port serves, and nothing else. No other page may frame it.
+/// The content security policy, which allows only same-origin resources and forbids framing.
 const POLICY: &str = include_str!("../console/content-security-policy").trim_ascii();
 
 macro_rules! files {
@@ -35,19 +35,19 @@ macro_rules! files {
     };
 }
 
-/// Names and texts, in the order of their names.
+/// File names and contents, sorted by name.
 const FILES: &[(&str, &str)] = files![
-    "about.js" "account.js" "admin.js" "admin_audit.js" "casework.js" "chart.js" "cluster.js"
-    "decision_list.js" "dom.js" "feed.js" "find.js" "format.js" "history.js" "http.js" "icon.svg" "index.html"
-    "ledgers.js" "links.js" "lists.js" "live.js" "login.js" "main.js" "node.css" "outcomes.js" "pages.js"
-    "parts.js" "permissions.js" "readings.js" "review.js" "review_case.js" "review_results.js"
-    "review_verdict.js" "rule_hits.js" "rules.css" "rules.js" "rules_change.js" "rules_draft.js"
-    "rules_editor.js" "rules_figures.js" "rules_history.js" "rules_pack.js" "rules_trial.js" "session.js"
-    "sql.js" "sql_calls.js" "start.js" "start_programs.js" "start_trials.js" "streams.js" "style.css"
-    "time_line.js" "troubles.js" "upload.js" "why.js" "windows.js" "work_dialog.js" "work_page.js"
+    "about.js" "account.js" "admin.js" "admin_audit.js" "casework.js" "chart.js" "cluster.js" "components.js"
+    "decision_list.js" "dialog.js" "dom.js" "feed.js" "find.js" "format.js" "history.js" "http.js" "icon.svg"
+    "index.html" "issues.js" "ledgers.js" "links.js" "lists.js" "live.js" "login.js" "main.js" "node.css"
+    "outcomes.js" "page_controller.js" "pages.js" "permissions.js" "review.js" "review_case.js"
+    "review_results.js" "review_verdict.js" "rule_hits.js" "rules.css" "rules.js" "rules_backtest.js"
+    "rules_deploy.js" "rules_draft.js" "rules_editor.js" "rules_history.js" "rules_pack.js"
+    "rules_performance.js" "samples.js" "session.js" "sql.js" "sql_calls.js" "start.js" "start_examples.js"
+    "start_snippets.js" "streams.js" "style.css" "timeline.js" "upload.js" "why.js" "windows.js"
 ];
 
-/// The texts of all files as browsers prefer them: a third as long.
+/// The gzip-compressed contents of `FILES`, about a third of the original size.
 static COMPRESSED: LazyLock<Vec<Bytes>> =
     LazyLock::new(|| FILES.iter().map(|(_, text)| compressed(text)).collect());
 
@@ -55,11 +55,11 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/", get(root))
         .route("/console", get(|| async { Redirect::permanent(HOME) }))
-        .route(HOME, get(|headers: HeaderMap| async move { answer(PAGE, &headers) }))
+        .route(HOME, get(|headers: HeaderMap| async move { serve_file(PAGE, &headers) }))
         .route("/console/{*path}", get(show))
 }
 
-/// Browsers are led to the console; programs get the list of what there is.
+/// Redirects browsers to the console, and returns the endpoint list to other clients.
 async fn root(headers: HeaderMap) -> Response {
     let accepted = headers.get(header::ACCEPT).and_then(|kinds| kinds.to_str().ok()).unwrap_or_default();
     match accepted.contains("text/html") {
@@ -71,20 +71,24 @@ async fn root(headers: HeaderMap) -> Response {
 async fn show(Path(path): Path<String>, uri: Uri, headers: HeaderMap) -> Response {
     let first = path.split('/').next().unwrap_or_default();
     if FILES.iter().any(|(name, _)| *name == path) {
-        answer(&path, &headers)
+        serve_file(&path, &headers)
     } else if PAGES.contains(&first) {
-        answer(PAGE, &headers)
+        serve_file(PAGE, &headers)
     } else {
-        ApiError::not_found(format!("there is nothing at {}", uri.path())).into_response()
+        ApiError::not_found(format!("path {} not found", uri.path())).into_response()
     }
 }
 
-/// One of the files. Browsers ask each time whether they have the newest one: an upgrade is seen at once.
-fn answer(name: &str, asked: &HeaderMap) -> Response {
-    let place = FILES.iter().position(|(known, _)| *known == name).expect("it was found by its name");
-    let text = FILES[place].1;
-    let says = |name: HeaderName, word: &str| {
-        asked.get(name).and_then(|value| value.to_str().ok()).is_some_and(|value| value.contains(word))
+/// Serves an embedded file. Browsers must revalidate on every load, so upgrades take effect immediately.
+fn serve_file(name: &str, request_headers: &HeaderMap) -> Response {
+    let index =
+        FILES.iter().position(|(known, _)| *known == name).expect("the caller checked that the file exists");
+    let text = FILES[index].1;
+    let header_contains = |name: HeaderName, word: &str| {
+        request_headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .is_some_and(|value| value.contains(word))
     };
     let tag = format!("W/\"{:08x}\"", crc32c::crc32c(text.as_bytes()));
     let headers = [
@@ -95,10 +99,10 @@ fn answer(name: &str, asked: &HeaderMap) -> Response {
         (header::VARY, "accept-encoding"),
         (header::ETAG, &tag),
     ];
-    if says(header::IF_NONE_MATCH, &tag) {
+    if header_contains(header::IF_NONE_MATCH, &tag) {
         (StatusCode::NOT_MODIFIED, headers).into_response()
-    } else if says(header::ACCEPT_ENCODING, "gzip") {
-        (headers, [(header::CONTENT_ENCODING, "gzip")], COMPRESSED[place].clone()).into_response()
+    } else if header_contains(header::ACCEPT_ENCODING, "gzip") {
+        (headers, [(header::CONTENT_ENCODING, "gzip")], COMPRESSED[index].clone()).into_response()
     } else {
         (headers, text).into_response()
     }
@@ -107,7 +111,7 @@ fn answer(name: &str, asked: &HeaderMap) -> Response {
 fn compressed(text: &str) -> Bytes {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
     let written = encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish());
-    written.expect("memory takes what is written").into()
+    written.expect("writing to a Vec cannot fail").into()
 }
 
 fn content_type(name: &str) -> &'static str {
@@ -125,11 +129,11 @@ mod tests {
     use super::*;
     use std::{fs, path::Path};
 
-    /// All files of a first load. The decisions that it shows have as much again.
+    /// The compressed size budget of the initial page load. The decisions that it fetches add about as much.
     const BYTES_MAX: usize = 50_000;
 
     #[test]
-    fn every_file_of_the_console_is_served() {
+    fn all_console_files_are_embedded() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
         let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name());
         let mut found: Vec<String> = entries.map(|name| name.into_string().unwrap()).collect();
@@ -138,15 +142,15 @@ mod tests {
         assert_eq!(found, FILES.iter().map(|(name, _)| *name).collect::<Vec<_>>());
     }
 
-    /// What the first page imports and the document does not name would cost one more round trip.
+    /// A module that the first page imports but `index.html` does not preload costs an extra round trip.
     #[test]
-    fn the_first_load_is_small_and_asked_for_at_once() {
+    fn initial_load_is_small_and_preloaded() {
         let page = FILES.iter().find(|(name, _)| *name == PAGE).unwrap().1;
         let is_first = |name: &str| name == PAGE || page.contains(&format!("\"/console/{name}\""));
         let first = || FILES.iter().zip(COMPRESSED.iter()).filter(|((name, _), _)| is_first(name));
         for ((name, text), _) in first() {
             for imported in text.split("from \"./").skip(1).filter_map(|rest| rest.split('"').next()) {
-                assert!(is_first(imported), "{name} imports {imported}, which {PAGE} does not name");
+                assert!(is_first(imported), "{name} imports {imported}, which {PAGE} does not preload");
             }
         }
         assert!(is_first("live.js") && !is_first("why.js"));
@@ -154,9 +158,9 @@ mod tests {
     }
 
     #[test]
-    fn a_browser_gets_it_compressed() {
+    fn files_are_gzipped_when_accepted() {
         let browser = HeaderMap::from_iter([(header::ACCEPT_ENCODING, "gzip, deflate, br".parse().unwrap())]);
-        assert_eq!(answer(PAGE, &browser).headers()[header::CONTENT_ENCODING], "gzip");
-        assert!(!answer(PAGE, &HeaderMap::new()).headers().contains_key(header::CONTENT_ENCODING));
+        assert_eq!(serve_file(PAGE, &browser).headers()[header::CONTENT_ENCODING], "gzip");
+        assert!(!serve_file(PAGE, &HeaderMap::new()).headers().contains_key(header::CONTENT_ENCODING));
     }
 }

@@ -1,17 +1,16 @@
-// Rates, made of the totals that the server counts: a reading is what it had counted at one moment, and
-// between two readings lies a rate, however long nobody looked. Totals begin anew with the server, and with
-// the ruleset of a policy, unless a compiled procedure asks that.
+// Derives rates from samples of the server's cumulative counters. Counters reset when the server restarts.
+// They also reset when a policy's ruleset changes, unless a compiled procedure calls that policy.
 
-import { isRefusal } from "./outcomes.js";
+import { isDecline } from "./outcomes.js";
 
 export const WINDOW_MS = 15 * 60_000;
 const STEP_MS = 5000;
 
-/** So many answers, a second apart, make the rate of now. */
+/** Number of samples, one second apart, over which the current rate is averaged. */
 const RECENT = 6;
 
-/** Fewer earlier decisions say nothing of what is usual. */
-const USUAL_DECISIONS_MIN = 100;
+/** Minimum number of earlier decisions required for a baseline. */
+const BASELINE_DECISIONS_MIN = 100;
 
 function totalsOf({ policy, compiled, ruleset, decisions_total, outcomes, rules }) {
   const sum = (test) =>
@@ -21,41 +20,46 @@ function totalsOf({ policy, compiled, ruleset, decisions_total, outcomes, rules 
     compiled,
     ruleset,
     decisions: decisions_total,
-    refused: sum(isRefusal),
+    declined: sum(isDecline),
     review: sum((outcome) => outcome === "review"),
     hits: new Map(rules.map((rule) => [rule.name, rule.hits_total])),
   };
 }
 
-const NOTHING = { decisions: 0, refused: 0, review: 0, hits: new Map() };
+const ZERO_COUNTERS = { decisions: 0, declined: 0, review: 0, hits: new Map() };
 
-/** What a policy had counted at an earlier reading, which is nothing if it began anew since. */
-function before(reading, totals) {
-  const earlier = reading.policies.get(totals.policy);
+/** Returns a policy's counters in an earlier sample, or zeros if they have been reset since. */
+function earlierTotals(sample, totals) {
+  const earlier = sample.policies.get(totals.policy);
   const isSame =
     (totals.compiled || earlier?.ruleset === totals.ruleset) && earlier?.decisions <= totals.decisions;
-  return isSame ? earlier : NOTHING;
+  return isSame ? earlier : ZERO_COUNTERS;
 }
 
-/** What was decided a second between two readings. */
+/** Returns the per-second rates between two samples. */
 function rate(from, to) {
   const seconds = (to.at - from.at) / 1000;
-  const each = (name) => {
-    const all = [...to.policies.values()].map((totals) => totals[name] - before(from, totals)[name]);
+  const perSecond = (name) => {
+    const all = [...to.policies.values()].map((totals) => totals[name] - earlierTotals(from, totals)[name]);
     return all.reduce((sum, number) => sum + number, 0) / seconds;
   };
-  return { at: to.at, decisions: each("decisions"), refused: each("refused"), review: each("review") };
+  return {
+    at: to.at,
+    decisions: perSecond("decisions"),
+    declined: perSecond("declined"),
+    review: perSecond("review"),
+  };
 }
 
-/** How a number of hits compares with the usual one: more, fewer, or null if chance explains it. */
-function deviation(hits, usual) {
-  if (usual === null || Math.abs(hits - usual) < 4 * Math.sqrt(usual + 1)) return null;
-  if (hits >= 2 * usual) return "more";
-  return hits <= usual / 2 ? "fewer" : null;
+/** Compares a hit count with its baseline. Returns "more", "fewer", or null if the gap is not significant. */
+function deviation(hits, baseline) {
+  if (baseline === null || Math.abs(hits - baseline) < 4 * Math.sqrt(baseline + 1)) return null;
+  if (hits >= 2 * baseline) return "more";
+  return hits <= baseline / 2 ? "fewer" : null;
 }
 
-export class Readings {
-  /** One for each step of the window, and the newest. */
+export class Samples {
+  /** One sample per step of the window, plus the newest sample. */
   #steps = [];
   #recent = [];
 
@@ -63,7 +67,7 @@ export class Readings {
     const newest = { at: Date.parse(as_of), policies: new Map() };
     for (const policy of policies) newest.policies.set(policy.policy, totalsOf(policy));
     const last = this.#steps.at(-1);
-    // Another server answers, whose clock and totals have nothing to do with the earlier ones.
+    // Time went backwards, so assume that a different server responded and discard the earlier samples.
     if (last?.at > newest.at) this.#steps = this.#recent = [];
     if (last?.at === newest.at) return;
     this.#recent = [...this.#recent, newest].slice(-RECENT);
@@ -72,23 +76,23 @@ export class Readings {
     while (this.#steps.length > 2 && newest.at - this.#steps[1].at > WINDOW_MS) this.#steps.shift();
   }
 
-  /** Decisions a second of now, or null as long as there is one reading. */
+  /** Returns the current rates, or null until there are two samples. */
   rate() {
     return this.#recent.length > 1 ? rate(this.#recent[0], this.#recent.at(-1)) : null;
   }
 
-  /** The rate of each step, oldest first, with the moment when it ended. */
+  /** Returns the rates and end time of each step, oldest first. */
   rates() {
     return this.#steps.slice(1).map((step, index) => rate(this.#steps[index], step));
   }
 
-  /** Since when there are readings, in ms since 1970. */
+  /** Returns the time of the oldest sample (Unix ms), or null. */
   since() {
     return this.#steps[0]?.at ?? null;
   }
 
   /**
-   * Rulesets that came into force within the window, `{ at, policy, ruleset }`, as a reading saw them first.
+   * Returns the deployments in the window as `{ at, policy, ruleset }`, timed by when they were first seen.
    */
   deployments() {
     return this.#steps.slice(1).flatMap(({ at, policies }, index) => {
@@ -99,20 +103,20 @@ export class Readings {
   }
 
   /**
-   * Each rule's hits within the window, beside those that its share of all earlier decisions would give,
-   * which is null if there were too few.
+   * Returns each rule's hit count in the window and its baseline, which is the count predicted by its earlier
+   * hit rate. The baseline is null if there were too few earlier decisions.
    */
   rules() {
     const [first, last] = [this.#steps[0], this.#steps.at(-1)];
     return [...(last?.policies.values() ?? [])].flatMap((totals) => {
-      const earlier = before(first, totals);
+      const earlier = earlierTotals(first, totals);
       const decisions = totals.decisions - earlier.decisions;
       return [...totals.hits].map(([name, total]) => {
         const hitsBefore = earlier.hits.get(name) ?? 0;
-        const isKnown = earlier.decisions >= USUAL_DECISIONS_MIN;
-        const usual = isKnown ? (hitsBefore / earlier.decisions) * decisions : null;
+        const isKnown = earlier.decisions >= BASELINE_DECISIONS_MIN;
+        const baseline = isKnown ? (hitsBefore / earlier.decisions) * decisions : null;
         const hits = total - hitsBefore;
-        return { policy: totals.policy, name, hits, usual, deviation: deviation(hits, usual) };
+        return { policy: totals.policy, name, hits, baseline, deviation: deviation(hits, baseline) };
       });
     });
   }
