@@ -1,6 +1,6 @@
 apiVersion: v2
 name: tollgate
-description: An in-memory, transactional risk store, as a cluster whose nodes each have all the data
+description: A replicated, in-memory, transactional risk store
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -1,61 +1,66 @@
-# The release's image archive is in no registry: push it to yours, and name it here.
+# The image is not in a public registry. Push the release's image archive to your registry and set it here.
 image:
   repository: tollgate
-  # Empty: the chart's version.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Of three nodes any one may fail, of five any two. More nodes are safer, not faster.
+# Number of nodes: 1, 3 or 5. Three nodes tolerate one failure and five tolerate two. Every node stores all
+# data, so adding nodes does not increase throughput.
 replicas: 3
-# Fixed when the cluster is founded.
+# Number of partitions. It cannot be changed after the cluster is initialized.
 partitions: 4
 
-# What each node is guaranteed. All rows are in memory: at four fifths of it writes are refused, so that the
-# node is not killed. Processors have no limit, for a throttled leader makes every caller wait.
+# Resource requests per node. All rows are stored in memory, and a node rejects writes at 80% of memoryMiB to
+# avoid being OOM-killed. There is no CPU limit, because throttling the leader would delay every client.
 cpu: 2
 memoryMiB: 4096
 
 storage:
   size: 50Gi
-  # Empty: the default class. Every answer waits for a sync of this disk.
+  # Leave empty for the default storage class. Choose a low-latency disk, because commits wait for a sync.
   className: ""
 
-# A Secret of yours with the keys admin-password, monitor-password and monitor-name (which is "monitor").
-# Empty: the chart makes one, and keeps it over upgrades.
+# An existing Secret with the keys admin-password, monitor-password and monitor-name (set to "monitor"). If
+# empty, the chart generates a Secret and preserves it across upgrades.
 users:
   secretName: ""
 
-# Secrets of yours with the keys tls.crt, tls.key and ca.crt, as cert-manager writes them. Empty: the chart
-# makes them, good for ten years, and keeps them over upgrades. docs/getting-started/installation.md lists the names they need.
+# Existing Secrets with the keys tls.crt, tls.key and ca.crt, as created by cert-manager. See
+# docs/getting-started/installation.md for the required DNS names. If empty, the chart generates certificates
+# that are valid for ten years and preserves them across upgrades.
 tls:
-  # For the four ports of clients.
+  # Certificate for the four client ports.
   secretName: ""
-  # For the nodes among themselves: whoever has a certificate of its authority may join and gets all data.
+  # Certificate for traffic between nodes. Anyone with a certificate from the same CA can join the cluster and
+  # read all data.
   peersSecretName: ""
 
-# true: no users and no TLS. Whoever reaches a pod reads and changes everything.
+# Disables authentication and TLS. Anyone who can reach a pod can then read and modify all data.
 insecure: false
 
 service:
   type: ClusterIP
   annotations: {}
-  # More names by which clients ask, such as a load balancer's.
+  # Additional DNS names that clients connect to, such as the name of a load balancer.
   names: []
 
 clusterDomain: cluster.local
 
-# Before a pod stops, it hands over and passes calls on for so long, while it is taken out of the Service.
+# Before a pod stops, it transfers leadership and forwards calls for this many seconds while Kubernetes
+# removes it from the Service.
 drainSeconds: 5
 
-# More of tollgate.toml: plain keys, dotted keys (limits.connections = 8192), then tables such as [[export]].
-# compiled_schemas = true enables the metro example.
+# Text appended to tollgate.toml. Put plain and dotted keys (limits.connections = 8192) before tables such as
+# [[export]]. Set compiled_schemas = true to enable the metro example.
 extraConfig: ""
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# false lets nodes share a machine, and fail with it: for trials only.
+# Schedules each pod on a different machine. Disable this only for testing, because one machine failure could
+# then stop several nodes.
 oneNodePerMachine: true
 nodeSelector: {}
 tolerations: []
@@ -64,10 +69,10 @@ priorityClassName: ""
 podAnnotations: {}
 
 monitoring:
-  # These two need the Prometheus operator.
+  # The ServiceMonitor and PrometheusRule require the Prometheus Operator.
   serviceMonitor: false
   prometheusRule: false
-  # A ConfigMap with the board, labelled for Grafana's sidecar.
+  # Creates a ConfigMap with the Grafana dashboard, labeled for discovery by the Grafana sidecar.
   grafanaBoard: false
-  # Labels by which your Prometheus selects the first two.
+  # Labels that your Prometheus uses to select the ServiceMonitor and PrometheusRule.
   labels: {}

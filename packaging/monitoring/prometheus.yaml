@@ -1,4 +1,4 @@
-# What to add to Prometheus' configuration. The nodes of one cluster are one job, with "tollgate" in its name.
+# Sample Prometheus configuration. Use one job per cluster, and include "tollgate" in the job name.
 rule_files:
   - /usr/share/tollgate/monitoring/rules.yaml
 
@@ -7,10 +7,10 @@ scrape_configs:
     scrape_interval: 15s
     static_configs:
       - targets: ["127.0.0.1:8080"]
-    # For a node with users: one of them with the role monitor.
+    # If authentication is enabled, scrape as a user with the monitor role.
     basic_auth:
       username: monitor
       password_file: /etc/prometheus/tollgate-password
-    # For a node with [tls]:
+    # If [tls] is configured, uncomment these lines:
     # scheme: https
     # tls_config: { ca_file: /etc/prometheus/tollgate-ca.pem }

@@ -1,4 +1,4 @@
-# For `promtool test rules`. Each node is well for ten minutes, then it is not.
+# Tests for `promtool test rules`. In each case, a node is healthy for ten minutes and then triggers an alert.
 rule_files: [rules.yaml]
 tests:
   - interval: 1m

@@ -1,5 +1,7 @@
-# Alerts for Tollgate. A job is a cluster, or a node alone. Each expression is a measure and, last, its
-# threshold; rules.test.yaml has each alert silent, then firing.
+# Prometheus alerting rules for Tollgate. Each job is one cluster or standalone node.
+#
+# The tests require every expression to end with its threshold, and every alert to have a case in
+# rules.test.yaml.
 groups:
   - name: tollgate
     rules:
@@ -8,90 +10,120 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus."
-          description: "Look at its log. If it runs, it may be recovering, or refuse the monitor's password or name."
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+          description: >-
+            Check the node's log. If the node is running, it may be recovering, or rejecting the scrape's
+            credentials or host name.
+          runbook: "docs/operations/runbooks.md#tollgatenodedown"
       - alert: TollgateAllNodesDown
         expr: max by (job) (up{job=~".*tollgate.*"}) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "No node of {{ $labels.job }} answers Prometheus."
-          description: "Probably nothing is decided. Look at the nodes' logs and at /api/v1/health."
+          summary: "Prometheus cannot scrape any node of {{ $labels.job }}."
+          description: "The service is probably unavailable. Check the nodes' logs and /api/v1/health."
+          runbook: "docs/operations/runbooks.md#tollgateallnodesdown"
       - alert: TollgateNoLeader
         expr: max by (job) (tollgate_cluster_has_leader) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }} has no leader, so nothing is decided."
-          description: "A majority of the nodes has to run and hear each other. `tollgate cluster status` says who is silent."
+          summary: "{{ $labels.job }} has no leader and cannot make decisions."
+          description: >-
+            A quorum of nodes must be running and connected. Run `tollgate cluster status` to find unreachable
+            nodes.
+          runbook: "docs/operations/runbooks.md#tollgatenoleader"
       - alert: TollgateNotDeciding
         expr: max by (job) (tollgate_deciding) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} is not making decisions."
-          description: "`tollgate status` shows the reason."
+          description: "Run `tollgate status` to see the reason."
+          runbook: "docs/operations/runbooks.md#tollgatenotdeciding"
       - alert: TollgateLogLinesDropped
         expr: increase(tollgate_stderr_dropped_lines_total[15m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is dropping log lines."
-          description: "Check the process that reads its stderr, such as journald or the container's log driver."
+          description: >-
+            Check the process that reads its stderr, such as journald or the container's log driver.
+          runbook: "docs/operations/runbooks.md#tollgateloglinesdropped"
       - alert: TollgateVoterMissing
         expr: min by (job) (tollgate_cluster_voters - tollgate_cluster_caught_up_voters) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "A node of {{ $labels.job }} is silent or behind; the next failure may stop all decisions."
-          description: "`tollgate cluster status` names it. Start it, or replace it (docs/operations/cluster.md)."
+          summary: "A voter in {{ $labels.job }} is unreachable or lagging."
+          description: >-
+            Another failure could cause an outage. Run `tollgate cluster status` to identify the node, then
+            restart or replace it.
+          runbook: "docs/operations/runbooks.md#tollgatevotermissing"
       - alert: TollgateFrequentElections
         expr: max by (job) (changes(tollgate_cluster_term[15m])) > 5
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} keeps electing leaders."
-          description: "`tollgate cluster explain` has the reasons: usually the network, a disk or a clock."
+          summary: "{{ $labels.job }} had more than five leader elections in 15 minutes."
+          description: >-
+            Run `tollgate cluster elections` to see the causes. Network, disk and clock problems are the most
+            common.
+          runbook: "docs/operations/runbooks.md#tollgatefrequentelections"
       - alert: TollgateClusterWarning
         expr: tollgate_cluster_warnings > 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has a warning about its cluster."
-          description: "`tollgate cluster status` shows it: a clock that is ahead, for example."
+          summary: "{{ $labels.instance }} reports a cluster warning."
+          description: "Run `tollgate cluster status` to see the warning, such as clock skew between nodes."
+          runbook: "docs/operations/runbooks.md#tollgateclusterwarning"
       - alert: TollgateClockJumped
         expr: abs(tollgate_clock_jump_seconds) + tollgate_clock_behind_data_seconds > 0
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "The clock of {{ $labels.instance }} has jumped."
-          description: "`tollgate status` shows by how much. Expiry is suspended until you correct the clock, or accept it with POST /api/v1/admin/accept-clock."
+          summary: "The clock on {{ $labels.instance }} has jumped."
+          description: >-
+            Run `tollgate status` to see the offset. Expiry is suspended until you correct the clock or accept
+            it with POST /api/v1/admin/accept-clock.
+          runbook: "docs/operations/runbooks.md#tollgateclockjumped"
       - alert: TollgateWritesRefused
         expr: tollgate_writes_refused == 1
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} refuses writes."
-          description: "`tollgate status` says why. Delete rows, shorten a TTL or drop a table; or add disk space or memory."
+          summary: "{{ $labels.instance }} is rejecting writes."
+          description: >-
+            Run `tollgate status` to see the reason. Add memory or disk space, or free some by deleting rows,
+            shortening a TTL or dropping a table.
+          runbook: "docs/operations/runbooks.md#tollgatewritesrefused"
       - alert: TollgateMemoryShort
         expr: tollgate_memory_used_bytes / tollgate_memory_limit_bytes > 0.9
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} is near the memory at which it refuses writes."
-          description: "tollgate_table_bytes says what takes it. Keep rows for less long, or raise limits.memory_bytes."
+          summary: "{{ $labels.instance }} is using more than 90% of its memory limit."
+          description: >-
+            Writes are rejected at the limit. Find the largest tables with tollgate_table_bytes, then shorten
+            their retention or raise limits.memory_bytes.
+          runbook: "docs/operations/runbooks.md#tollgatememoryshort"
       - alert: TollgateDiskShort
         expr: tollgate_disk_free_bytes < 5 * 1024 * 1024 * 1024
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has less than 5 GiB of disk left."
-          description: "Writes are refused below limits.disk_free_bytes. Enlarge the disk, or lower snapshot.log_bytes."
+          summary: "{{ $labels.instance }} has less than 5 GiB of free disk space."
+          description: >-
+            Writes are rejected when free space falls below limits.disk_free_bytes. Enlarge the disk or lower
+            snapshot.log_bytes.
+          runbook: "docs/operations/runbooks.md#tollgatediskshort"
       - alert: TollgateSlowCalls
         expr: histogram_quantile(0.99, rate(tollgate_call_duration_seconds_bucket[5m])) > 0.1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One call in a hundred at {{ $labels.instance }} takes more than 100 ms."
-          description: "Compare with the time of the log's syncs on the board; /api/v1/health lists calls that take long."
+          summary: "The p99 call latency on {{ $labels.instance }} is above 100 ms."
+          description: "Check WAL sync latency on the dashboard, and /api/v1/health for long-running calls."
+          runbook: "docs/operations/runbooks.md#tollgateslowcalls"
       - alert: TollgateCallsFail
         expr: |-
           sum by (job, procedure) (rate(tollgate_calls_total{outcome="failed"}[5m]))
@@ -99,58 +131,80 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "More than one call in a hundred of {{ $labels.procedure }} fails."
-          description: "The callers are told why. Look at what was deployed last, here or at the callers."
+          summary: "More than 1% of calls to {{ $labels.procedure }} are failing."
+          description: >-
+            Check the errors returned to clients, and recent deployments of both Tollgate and its clients.
+          runbook: "docs/operations/runbooks.md#tollgatecallsfail"
       - alert: TollgateConnectionsShort
         expr: tollgate_connections / ignoring (protocol) group_left tollgate_connections_max > 0.9
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The {{ $labels.protocol }} port of {{ $labels.instance }} is nearly full."
-          description: "Look for a client that leaks connections, or raise limits.connections."
+          summary: "The {{ $labels.protocol }} port of {{ $labels.instance }} is near its connection limit."
+          description: "Check for a client that leaks connections, or raise limits.connections."
+          runbook: "docs/operations/runbooks.md#tollgateconnectionsshort"
       - alert: TollgateSnapshotFailed
         expr: increase(tollgate_snapshots_failed_total[1h]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "A snapshot of {{ $labels.instance }} failed, so its log grows."
-          description: "Its log says why. POST /api/v1/admin/snapshot tries again."
+          summary: "A snapshot failed on {{ $labels.instance }}."
+          description: >-
+            The write-ahead log grows until a snapshot succeeds. Check the node's log for the cause, then
+            retry with POST /api/v1/admin/snapshot.
+          runbook: "docs/operations/runbooks.md#tollgatesnapshotfailed"
       - alert: TollgateSnapshotDamaged
         expr: tollgate_recovery_snapshots_refused > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} found a damaged snapshot when it started."
-          description: "Nothing is lost, but have its disk looked at (docs/operations/server.md)."
+          summary: "{{ $labels.instance }} found a corrupt snapshot at startup."
+          description: "No data was lost, but the disk may be failing. Check its health."
+          runbook: "docs/operations/runbooks.md#tollgatesnapshotdamaged"
       - alert: TollgateExportStopped
         expr: min by (job, export) (tollgate_export_running) == 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The export {{ $labels.export }} does not get its rows out."
-          description: "`tollgate export status` has the last error. Rows wait, up to backlog_rows_max."
+          summary: "Export {{ $labels.export }} is not delivering rows."
+          description: >-
+            Run `tollgate export status` to see the last error. Undelivered rows are retained up to
+            backlog_rows_max.
+          runbook: "docs/operations/runbooks.md#tollgateexportstopped"
       - alert: TollgateExportLosesRows
         expr: sum by (job, export) (increase(tollgate_export_lost_rows_total[15m])) > 0
         labels: { severity: critical }
         annotations:
-          summary: "Rows were trimmed before the export {{ $labels.export }} could send them."
-          description: "Bring its target back, and raise backlog_rows_max (docs/guides/kafka-export.md)."
+          summary: "Export {{ $labels.export }} is losing rows."
+          description: >-
+            Rows were trimmed before they could be delivered. Restore access to the export target and raise
+            backlog_rows_max.
+          runbook: "docs/operations/runbooks.md#tollgateexportlosesrows"
       - alert: TollgateBackupBehind
         expr: time() - max by (job) (tollgate_backup_last_success_timestamp_seconds) > 300
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The continuous backup of {{ $labels.job }} is more than five minutes behind."
-          description: "The leader's log says why. What was decided since would be lost with the nodes' disks (docs/operations/backup.md)."
+          description: >-
+            Transactions since the last backup exist only on the nodes' disks. Check the leader's log for the
+            cause.
+          runbook: "docs/operations/runbooks.md#tollgatebackupbehind"
       - alert: TollgateLoginsRefused
         expr: sum by (job) (rate(tollgate_logins_refused_total[5m])) > 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} refuses more than one login a second."
-          description: "The audit trail says whose, and from where: a caller with an old password, or somebody who guesses."
+          summary: "{{ $labels.job }} is rejecting more than one login per second."
+          description: >-
+            Check the audit log for user names and source addresses. Likely causes are an outdated client
+            password or a brute-force attack.
+          runbook: "docs/operations/runbooks.md#tollgateloginsrefused"
       - alert: TollgateAuditStalled
         expr: min_over_time(tollgate_audit_events_waiting[5m]) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Events at {{ $labels.instance }} do not get into the audit trail."
-          description: "They wait in memory, up to a bound. Look whether the node has a leader and writes are taken (docs/operations/security.md)."
+          summary: "{{ $labels.instance }} cannot write events to the audit log."
+          description: >-
+            A limited number of events is buffered in memory. Check that the node has a leader and accepts
+            writes.
+          runbook: "docs/operations/runbooks.md#tollgateauditstalled"

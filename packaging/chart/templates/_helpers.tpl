@@ -1,14 +1,14 @@
-{{/* The name of the StatefulSet and of the clients' Service; short enough for what is put behind it. */}}
+{{/* Name of the StatefulSet and the client Service, truncated to leave space for suffixes. */}}
 {{- define "tollgate.name" -}}
 {{- ternary .Release.Name (print .Release.Name "-tollgate") (contains "tollgate" .Release.Name) | trunc 50 | trimSuffix "-" -}}
 {{- end -}}
 
-{{/* A pod's full name is its own, a dot, and this. */}}
+{{/* DNS suffix of each pod's fully qualified name. */}}
 {{- define "tollgate.podDomain" -}}
 {{ include "tollgate.name" . }}-pods.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{/* The names by which clients ask the Service, as a JSON array. */}}
+{{/* DNS names of the client Service, as a JSON array. */}}
 {{- define "tollgate.serviceNames" -}}
 {{- $name := include "tollgate.name" . -}}
 {{- $qualified := print $name "." .Release.Namespace -}}
@@ -38,7 +38,7 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
-{{/* tollgate.toml. It has dotted keys and no headers, so that extraConfig can add to any table. */}}
+{{/* Contents of tollgate.toml. It uses only dotted keys, so that extraConfig can extend any table. */}}
 {{- define "tollgate.config" -}}
 {{- $hosts := list -}}
 {{- $seeds := list -}}

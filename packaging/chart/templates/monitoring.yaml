@@ -6,14 +6,14 @@ metadata:
   labels: {{- include "tollgate.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  # The pods' Service also has those that are not ready.
+  # Select the headless Service, because it includes pods that are not ready.
   selector:
     matchLabels: {{- include "tollgate.selector" . | nindent 6 }}
       app.kubernetes.io/component: pods
   endpoints:
     - port: http
       interval: 15s
-      # Rules and board take a job for a cluster.
+      # The alerts and the dashboard expect one job per cluster.
       relabelings:
         - { action: replace, targetLabel: job, replacement: "{{ .Release.Namespace }}/{{ include "tollgate.name" . }}" }
         - { action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }

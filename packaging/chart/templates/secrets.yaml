@@ -1,4 +1,4 @@
-{{- /* What a Secret has once, it keeps: pods of two revisions have to believe each other during an upgrade. */}}
+{{- /* Existing Secrets are reused, because old and new pods must trust each other during an upgrade. */}}
 {{- if not .Values.insecure }}
 {{- if not .Values.users.secretName }}
 apiVersion: v1
@@ -19,7 +19,7 @@ data:
 {{- $secrets := list }}
 {{- if not .Values.tls.secretName }}{{ $secrets = append $secrets (include "tollgate.tlsSecret" .) }}{{ end }}
 {{- if not .Values.tls.peersSecretName }}{{ $secrets = append $secrets (include "tollgate.peersSecret" .) }}{{ end }}
-{{- /* The command line in a pod, and whoever forwards a port, ask for the loopback address. */}}
+{{- /* Certificates include localhost for the CLI inside a pod and for port forwarding. */}}
 {{- $names := concat (include "tollgate.serviceNames" . | fromJsonArray) (list (print "*." (include "tollgate.podDomain" .)) "localhost") }}
 {{- range $secret := $secrets }}
 ---
@@ -32,7 +32,7 @@ metadata:
 {{- with (lookup "v1" "Secret" $.Release.Namespace $secret).data }}
 data: {{- toYaml . | nindent 2 }}
 {{- else }}
-{{- /* Each has an authority of its own, whose key is thrown away. */}}
+{{- /* Each Secret gets a separate CA, whose private key is discarded. */}}
 {{- $authority := genCA (print $secret " authority" | trunc 64) 3650 }}
 {{- $certificate := genSignedCert (include "tollgate.name" $) (list "127.0.0.1") $names 3650 $authority }}
 data:

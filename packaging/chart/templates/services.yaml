@@ -1,4 +1,4 @@
-# Gives the pods their names before they are ready: they need each other to become so.
+# Headless Service. It publishes pods that are not ready, because they must reach each other to become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,7 +13,7 @@ spec:
     - { name: peers, port: 3021, targetPort: peers }
     - { name: http, port: 8080, targetPort: http }
 ---
-# Leads clients to pods that are ready. Any node answers any client.
+# Client Service. It routes to any ready pod, since every node can serve every request.
 apiVersion: v1
 kind: Service
 metadata:

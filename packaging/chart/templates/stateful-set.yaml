@@ -6,10 +6,10 @@ metadata:
 spec:
   serviceName: {{ include "tollgate.name" . }}-pods
   replicas: {{ .Values.replicas }}
-  # No pod is ready without a majority, so they start together. An update still takes one at a time.
+  # Pods start in parallel because readiness requires a quorum. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy: { type: RollingUpdate }
-  # The clients' Service has the last pod back before the next one leaves it.
+  # Give a restarted pod time to rejoin the client Service before the next pod is stopped.
   minReadySeconds: 5
   selector:
     matchLabels: {{- include "tollgate.selector" . | nindent 6 }}
@@ -17,12 +17,12 @@ spec:
     metadata:
       labels: {{- include "tollgate.labels" . | nindent 8 }}
       annotations:
-        # A node reads its configuration when it starts, so a change has to replace the pods.
+        # Nodes read their configuration only at startup, so a change must restart the pods.
         checksum/config: {{ include "tollgate.config" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       automountServiceAccountToken: false
-      # They would be variables that begin with TOLLGATE_, like the command line's own.
+      # Service links would add TOLLGATE_* environment variables, which could collide with those of the CLI.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add .Values.drainSeconds 30 }}
       securityContext:
@@ -63,7 +63,7 @@ spec:
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
             {{- if not .Values.insecure }}
-            # For preStop, and for `kubectl exec`.
+            # CLI credentials for the preStop hook and `kubectl exec`.
             - { name: TOLLGATE_USER, value: admin }
             - { name: TOLLGATE_PASSWORD_FILE, value: /etc/tollgate/users/admin-password }
             - { name: TOLLGATE_CA_FILE, value: /etc/tollgate/tls/ca.crt }
@@ -75,8 +75,8 @@ spec:
             - { name: kafka, containerPort: 9092 }
             - { name: postgres, containerPort: 5432 }
             - { name: peers, containerPort: 3021 }
-          # Ready is a node that votes and keeps up. There is no liveness probe: a node that waits for a
-          # majority, or reads a long log, is not helped by a restart.
+          # A node is ready when it is a caught-up voter. There is no liveness probe, because a restart does
+          # not help a node that is waiting for a quorum or replaying a long write-ahead log.
           readinessProbe:
             httpGet: { path: /api/v1/health, port: http, scheme: {{ ternary "HTTP" "HTTPS" .Values.insecure }} }
             periodSeconds: 1
